@@ -23,6 +23,7 @@ from tests.cli.paying_commands import files as files
 pytestmark = [pytest.mark.long, pytest.mark.timeout(120)]
 
 PAYING_FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
+PAYING_IN_A_GROUP = {"job submit"}
 READING = {
     *("app open", "status", "receipt verify"),
     *("job disputes", "job list", "job show", "job explain", "price", "web", "court show", "program list"),
@@ -32,7 +33,7 @@ READING = {
     *("oracle request", "data try", "data approve", "data revoke", "data release", "data log", "data list"),
     *("data script", "data rules", "child approve"),
     *("app status", "app list", "app logs", "app get", "app rollback", "app backup", "app exec"),
-    *("app restart", "app rescue"),
+    *("app restart", "app rescue", "job logs"),
 }
 
 
@@ -54,7 +55,7 @@ def test_each_command_with_a_node_either_pays_or_reads() -> None:
     found = {
         path for path, each in tree().items() if not each.hidden and "--node" in flags(each, hidden=False)
     }
-    assert found == {*PAYING, *PAYING_FOR_A_STORED_JOB, *READING}
+    assert found == {*PAYING, *PAYING_FOR_A_STORED_JOB, *PAYING_IN_A_GROUP, *READING}
 
 
 @pytest.mark.usefixtures("stop_at_the_line", "tiny_model")
@@ -83,7 +84,7 @@ def test_the_chain_is_named_before_any_payment(
 def test_closing_and_disputing_a_stored_job_name_the_chain(
     dev: DevProcess, verb: str, tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stored = SimpleNamespace(state="running", is_alive=False, is_lingering=False)
+    stored = SimpleNamespace(state="running", is_alive=False, is_lingering=False, session_key=b"", view=None)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
     monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", lambda job: None)
     monkeypatch.setattr("noria.cli.job.commands.locate", AsyncMock(return_value=stored))

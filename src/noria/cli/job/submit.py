@@ -70,11 +70,10 @@ async def submit(
     The member gets the current folder and a purse, but not your wallet's key. It can take the purse and
     falsify results, even verified ones. `noria job collect` fetches the files that the script has written.
     """
+    from noria.cli.job.submitted import farewell
     from noria.client.wallet import open_wallet
     from noria.operate.submitted.project import read_project
     from noria.operate.submitted.sending import ScriptOptions, Submission
-    from noria.operate.submitted.watching import script_values
-    from noria.primitives.times import format_time
 
     warnings.showwarning = show_warning
     submission = Submission(ScriptOptions.parse(on, budget, time_limit, memory), note, warn)
@@ -89,12 +88,4 @@ async def submit(
     except BaseException:
         note(submission.last_words())
         raise
-    known = script_values(record, None, "not asked")
-    values = {name: known[name] for name in ("name", "host", "host_name", "project", "purse_wei", "until")}
-    job = record.job
-    end = format_time(record.grant.until)
-    text = (
-        f"job {job} is with {values['host_name']}, and ends by {end}. You can leave.\n"
-        f"`noria job logs {job} --follow` shows its output, and `noria job collect {job}` fetches its files."
-    )
-    return CliOutput(text, {"job": job, **values, "prepaid_wei": str(submission.prepaid)})
+    return farewell(record, submission.state, submission.prepaid)

@@ -1,4 +1,4 @@
-"""What ``noria job list``, ``show``, ``logs``, ``cancel`` and ``collect`` do for a submitted script."""
+"""What ``noria job submit`` prints, and what the other commands of a job do for a submitted script."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.client.providers.local_network import NoNode
 from noria.client.resume.folder import NAME as RESUME_NAME
+from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
 from noria.native.driver.terms import Record
 from noria.operate.submitted import ending, records, watching
@@ -22,6 +23,19 @@ from noria.operate.submitted.link import link_to
 from noria.operate.submitted.project import some_names
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of
+from noria.primitives.times import format_time
+
+
+def farewell(record: Record, state: ScriptState | None, prepaid: int) -> CliOutput:
+    """Tell the user that a script no longer needs this machine."""
+    script = watching.script_values(record, state)
+    job = record.job
+    text = (
+        f"job {job} is with {script['host_name']}, and ends by {format_time(record.grant.until)}. "
+        f"The script {script['words']}. You can leave.\n"
+        f"`noria job logs {job} --follow` shows its output, and `noria job collect {job}` fetches its files."
+    )
+    return CliOutput(text, {"job": job, "script": script, "prepaid_wei": str(prepaid)})
 
 
 async def add_scripts(jobs: list[StoredJob], rows: list[dict[str, Any]], node: str | None) -> list[str]:
@@ -135,6 +149,8 @@ async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
             raise BadArgument(
                 f"job {number} is no submitted script of yours, and no folder: see `noria job list`"
             )
+        if waits and not record.is_collected:
+            note(f"waiting for the script's end, at most until {format_time(record.grant.until)}")
         try:
             done = await ending.collect_script(access, record, waits=waits)
         except asyncio.CancelledError:
@@ -155,7 +171,7 @@ def _failure(record: Record, found: Collected) -> OperationError | None:
         return OperationError("there are no files to collect")
     if state.phase == "ended" and found.missing:
         return OperationError(f"some files are missing: repeat {records.command_for('collect', record)}")
-    if state.phase == "ended" and (state.exit_code != 0 or state.reason):
+    if watching.has_failed(state):
         return OperationError(f"the script has not succeeded: see {records.command_for('logs', record)}")
     return None
 

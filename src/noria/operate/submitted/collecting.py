@@ -30,7 +30,7 @@ from noria.native.driver.terms import LOG, SENT_FILE, Record
 from noria.operate.submitted.link import HostFailed, HostRefused, ScriptLink
 from noria.operate.submitted.project import CACHE, places_of
 from noria.operate.submitted.records import command_for, folder_of, save_file, save_record
-from noria.operate.submitted.watching import LogTooLong, log_pieces
+from noria.operate.submitted.watching import LogTooLong, has_failed, log_pieces
 from noria.primitives.disk.files import PRIVATE, atomic_file, sync_folder
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import memory_size
@@ -330,11 +330,14 @@ class _Delivery:
         # Code returns under another name, but goes under its own.
         saved = self._saved_name(name) if self._ledger.collected.get(name) else name
         if not saved or not (path := self._places.path(saved)).exists():
+            # A database's stale log would damage the newer database beside it.
+            if digest_of(aside := self._found.aside_folder / name) == self._ledger.shared(name):
+                aside.unlink()
             self._ledger.collected[name] = ""
             return
         if state is None or state.phase != "ended":
             return
-        if state.exit_code == 0 and not state.reason and digest_of(path) == self._ledger.shared(name):
+        if not has_failed(state) and digest_of(path) == self._ledger.shared(name):
             self._writer.repeat(self._present(saved), FolderChanges(removed=frozenset([saved])))
         if path.exists():
             self._found.stayed.append(saved)

@@ -54,7 +54,7 @@ class ScriptNeeds:
 
 @dataclass(frozen=True, slots=True)
 class ChosenHost:
-    """A member that takes the script, with its offer and its price in wei per fuel.
+    """A member that takes the script, with what it offers and its price in wei per fuel.
 
     Attributes
     ----------
@@ -65,7 +65,6 @@ class ChosenHost:
     """
 
     miner: Address
-    offer: NativeOffer
     scripts: Scripts
     price: int
     group_cores: int
@@ -119,7 +118,7 @@ async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, need
         elif lack := lack_of(offer, needs):
             problems[miner] = lack
         elif offer.scripts is not None:
-            willing.append(ChosenHost(miner, offer, offer.scripts, own.price, cores, old))
+            willing.append(ChosenHost(miner, offer.scripts, own.price, cores, old))
     if not willing:
         raise NoHost(_refusal(problems))
     return max(willing, key=lambda host: steadiness(host.scripts))
@@ -143,8 +142,8 @@ def lack_of(offer: NativeOffer, needs: ScriptNeeds) -> str:
         return "has no free place for a script: wait, or ask its owner to raise --native-scripts"
     if needs.memory_bytes > scripts.memory_bytes:
         return f"{too_little(scripts.memory_bytes, needs.memory_bytes, 'memory')}: lower --memory"
-    if needs.folder_bytes > offer.storage_bytes:
-        return too_little(offer.storage_bytes, needs.folder_bytes, "storage")
+    if needs.folder_bytes > (room := min(offer.storage_bytes, scripts.storage_bytes)):
+        return f"{too_little(room, needs.folder_bytes, 'storage')}: list large files in .gitignore"
     if needs.program and not offer.has_command:
         return f"has no command {needs.program!r}: if a Python package has it, name that in --packages"
     return ""

@@ -23,6 +23,7 @@ from noria.client.providers.network_access import RequesterAccess
 from noria.client.providers.saved_network import load_network
 from noria.client.stored_jobs.store import opened_journal
 from noria.client.wallet import Wallet
+from noria.market.messages import ScriptState
 from noria.market.requester.machine_names import machine_name
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.limits import limits_of
@@ -37,7 +38,7 @@ from noria.operate.submitted.hosts import ChosenHost, ScriptNeeds, choose_host
 from noria.operate.submitted.link import PAUSE_SECONDS, HostSilent, link_to
 from noria.operate.submitted.order import DriverExecutor
 from noria.operate.submitted.project import Project
-from noria.operate.submitted.watching import state_words
+from noria.operate.submitted.watching import has_failed, state_words
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
 from noria.primitives.keys import PrivateKey
@@ -53,6 +54,8 @@ ORDER_SECONDS: Final = 600.0
 BYTES_PER_SECOND_MIN: Final = 10_000
 """The order may take `ORDER_SECONDS` and the folder's size at this rate."""
 EXPLAIN_SECONDS: Final = 15.0
+START_SECONDS: Final = 10.0
+"""How long a funded script may take to start before the user leaves. A missing package fails in this time."""
 TITLE_MAX: Final = 200
 
 
@@ -91,6 +94,8 @@ class Submission:
         None until the script has a folder on this machine.
     prepaid
         The most wei that the script's own core costs.
+    state
+        The host's last answer.
     """
 
     def __init__(
@@ -103,6 +108,7 @@ class Submission:
         self._may_have_job = False
         self.record: Record | None = None
         self.prepaid = 0
+        self.state: ScriptState | None = None
 
     async def run(
         self, access: RequesterAccess, wallet: Wallet, project: Project, node: str | None
@@ -128,7 +134,7 @@ class Submission:
             await _await_job(access, record)
             await self._admit(access, wallet.key, record, host.old_miners)
             await fill_purse(access, wallet.key, record, records.save_record)
-            await _await_host(access, record)
+            await self._await_host(access, record)
         return record
 
     def last_words(self) -> str:
@@ -136,6 +142,10 @@ class Submission:
         if (record := self.record) is None:
             return "nothing was submitted, and no money has left your wallet"
         cancel = records.command_for("cancel", record)
+        if self.state is not None and self.state.phase == "ended":
+            return (
+                f"{records.command_for('collect', record)} fetches the script's files, and returns its money"
+            )
         if record.purse_nonce is not None:
             return (
                 f"{records.job_words(record)} may run, because its purse may have left your wallet: "
@@ -257,6 +267,28 @@ class Submission:
         else:
             self._note(f"on {names}, whose Noria is older, the script has a turn of its own, not yours")
 
+    async def _await_host(self, access: RequesterAccess, record: Record) -> None:
+        """Wait until the host's own node shows the job and the purse, and so needs nothing more from here."""
+        end = time.monotonic() + CHAIN_SECONDS
+        logs = records.command_for("logs", record)
+        async with link_to(access, record) as link:
+            while True:
+                try:
+                    self.state = state = await link.state()
+                    problem = f"the script {state_words(record, state)}"
+                except HostSilent as error:
+                    state = None
+                    problem = str(error)
+                if state is not None and has_failed(state):
+                    raise OperationError(f"{problem}: see {logs}")
+                if state is not None and state.is_funded:
+                    end = min(end, time.monotonic() + START_SECONDS)
+                    if state.phase != "stored" or time.monotonic() > end:
+                        return
+                elif time.monotonic() > end:
+                    raise OperationError(f"{problem}: see {logs}")
+                await asyncio.sleep(PAUSE_SECONDS)
+
 
 async def _fund(access: RequesterAccess, key: PrivateKey, wei: int) -> None:
     """Fill the wallet once for both payments, so that the purse cannot fail after the order."""
@@ -281,21 +313,3 @@ async def _await_job(access: RequesterAccess, record: Record) -> None:
         if time.monotonic() > end:
             raise OperationError("the chain does not show the script's job: see `noria network status`")
         await asyncio.sleep(PAUSE_SECONDS)
-
-
-async def _await_host(access: RequesterAccess, record: Record) -> None:
-    """Wait until the host's own node shows the job and the purse, and so needs nothing more from here."""
-    end = time.monotonic() + CHAIN_SECONDS
-    async with link_to(access, record) as link:
-        while True:
-            try:
-                state = await link.state()
-                problem = f"the script {state_words(record, state)}"
-            except HostSilent as error:
-                state = None
-                problem = str(error)
-            if state is not None and state.is_funded and (state.phase != "ended" or not state.reason):
-                return
-            if time.monotonic() > end or (state is not None and state.phase == "ended"):
-                raise OperationError(f"{problem}: see {records.command_for('logs', record)}")
-            await asyncio.sleep(PAUSE_SECONDS)

@@ -41,6 +41,13 @@ def state_words(record: Record, state: ScriptState | None) -> str:
         if record.lacks_purse:
             return "was not submitted, because `noria job submit` did not finish"
         return "is not there: its machine has deleted or lost it"
+    words = _phase_words(record, state)
+    if state.starts > 1:
+        words += f" (it has started {state.starts:,} times, so files to which it appends may have rows twice)"
+    return words
+
+
+def _phase_words(record: Record, state: ScriptState) -> str:
     reason = one_line(state.reason)
     if state.phase == "ended":
         code = "" if state.exit_code is None else f" with exit code {state.exit_code}"
@@ -50,8 +57,13 @@ def state_words(record: Record, state: ScriptState | None) -> str:
     if not state.is_funded:
         return "waits, because its machine does not see its money on the chain"
     if state.phase == "stored":
-        return "has not started yet" + (reason and f": {reason}")
-    return "is running" + (f", and was started {state.starts:,} times" if state.starts > 1 else "")
+        return "is not running yet" + (reason and f": {reason}")
+    return "is running"
+
+
+def has_failed(state: ScriptState) -> bool:
+    """Return whether a script has ended in any other way than by itself and with exit code 0."""
+    return state.phase == "ended" and (state.exit_code != 0 or bool(state.reason))
 
 
 def script_values(record: Record, state: ScriptState | None, problem: str = "") -> dict[str, Any]:
