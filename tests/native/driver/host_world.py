@@ -50,6 +50,10 @@ class HostWorld(World):
     async def nonce(self, account):
         return 0
 
+    async def search_job(self, owner, session, **_):
+        jobs = [await self.miner.chain.job(number) for number in self.miner.chain.state.jobs]
+        return next((job for job in jobs if job.session_key == session), None)
+
     @property
     def folder(self):
         return self.miner.folder / "native" / terms.HOST_FOLDER / BOSS.address.hex() / NAME
@@ -148,7 +152,7 @@ async def world(tmp_path, pool, pinned, monkeypatch):
     stub.chmod(0o644)
     entries = {**support.own_entries(), stub.name: stub}
     monkeypatch.setattr(support, "own_entries", lambda: entries)
-    monkeypatch.setattr(hosting, "read_job", lambda _, job: made.miner.chain.job(job))
+    monkeypatch.setattr(hosting, "search_job", HostWorld.search_job)
     monkeypatch.setattr(hosting, "read_assignment", lambda _, *at: made.miner.chain.assignment(*at))
     monkeypatch.setattr(hosting, "LOOK_SECONDS", 0.05)
     monkeypatch.setattr(supervisor, "POLL_SECONDS", 0.02)

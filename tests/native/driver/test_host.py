@@ -11,6 +11,7 @@ import pytest
 from noria.market.messages import AskDetails, Drain, EndJob, activity_digest
 from noria.market.miner.payment import settlement
 from noria.native import machine
+from noria.native.calls import PROGRAM
 from noria.native.driver import hosting, supervisor, terms
 from noria.native.driver.account import make_grant
 from noria.native.jail.watch import Watch
@@ -129,6 +130,23 @@ async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypa
     assert "owner has ended its job" in (await world.ended()).reason
 
 
+async def test_a_script_outlives_a_lost_admission_and_ends_with_its_renumbered_job(world):
+    await world.order(FOR_EVER)
+    await world.printed("ready")
+    chain = world.miner.chain
+    world.members, members = set(), world.members
+    chain.mine()
+    await world.until(lambda: not world.miner.service.status().running)
+    for _ in range(3):
+        assert (await world.state()).reason == ""
+    world.members = members
+    chain.state.jobs.clear()
+    chain.open(2, program=PROGRAM, session_key=SESSION.address)
+    assert (await world.state()).reason == ""
+    chain.close(2)
+    assert (await world.ended()).reason == "the job is over"
+
+
 async def test_the_node_enforces_the_time_limit_if_the_script_stops_its_wrapper(world, monkeypatch):
     monkeypatch.setattr(supervisor, "KILL_SECONDS", 0.2)
     monkeypatch.setattr(hosting, "MARK_SECONDS", 0)
@@ -143,7 +161,8 @@ async def test_the_node_enforces_the_time_limit_if_the_script_stops_its_wrapper(
 
 
 @pytest.mark.parametrize("cause", ["closed", "expelled", "withdrawn"])
-async def test_a_script_does_not_start_again_after_its_right_has_ended(world, cause):
+async def test_a_script_does_not_start_again_after_its_right_has_ended(world, cause, monkeypatch):
+    monkeypatch.setattr(hosting, "REPLAY_SECONDS", 0.1)
     await world.order(FOR_EVER)
     await world.eventually(world.state, lambda state: state.phase == "running")
     await world.miner.stop()

@@ -8,14 +8,17 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import version
+from math import inf
 from pathlib import Path
 from typing import Final
 
 import structlog
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccessError, HistoryAccess
+from noria.bindings.lost_branches import REPLAY_SECONDS
+from noria.bindings.market.job_search import search_job
 from noria.bindings.market.values import JobState
-from noria.bindings.market.views import read_assignment, read_job
+from noria.bindings.market.views import read_assignment
 from noria.market.messages import SCRIPTS_MAX, Grant, Script, ScriptAnswer, Scripts
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import OrphanCall
@@ -38,6 +41,8 @@ SHARE_BYTES_MIN: Final = 1 << 20
 """With less room, a driver could not even keep its wallet and its journal."""
 LOOK_SECONDS: Final = 1.0
 """How often the chain is read for each living driver. Its owner waits for `is_funded` before leaving."""
+LOST_SECONDS: Final = 3600.0
+"""How long a driver goes on while the chain has neither its job nor its owner's admission."""
 PAYLOAD_BYTES_MAX: Final = 64 << 10
 """A command's payload has only a few hints."""
 CLOCK_SECONDS: Final = 3600
@@ -86,7 +91,7 @@ class Drivers:
         host: HostTerms,
         machine: Machine,
         network: DriverNetwork,
-        access: ChainAccess,
+        access: HistoryAccess,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._host = host
@@ -290,20 +295,41 @@ class Drivers:
                 await driver.store_end()
 
     async def _read_chain(self, driver: Driver) -> None:
-        """End a driver whose owner is expelled or whose job is closed. A missing job is not closed."""
-        stored = driver.stored
-        account = Address(stored.grant.account)
+        """End a driver whose owner is expelled or whose job is closed.
+
+        A lost branch takes the job away, and perhaps a new owner's admission. Both may return, the job even
+        under another number. So a missing job is not closed, and only a lasting "no" is an expulsion.
+        """
+        grant = driver.stored.grant
+        owner = Address(grant.owner)
         with suppress(ChainAccessError):
-            if not await self._host.serves(Address(stored.grant.owner)):
+            job = await search_job(
+                self._access,
+                owner,
+                Address(grant.session),
+                number=driver.job_number,
+                block=grant.since_block,
+                ruled_out=driver.ruled_out,
+            )
+            patience = LOST_SECONDS if job is None else REPLAY_SECONDS
+            if await self._host.serves(owner):
+                driver.unserved_since = inf
+            elif driver.unserved_since + patience <= time.monotonic():
                 driver.end("its owner is no member any more", may_clean_up=False)
-            job = await read_job(self._access, stored.job)
-            if job is None or job.session_key != stored.grant.session:
+            else:
+                driver.unserved_since = min(driver.unserved_since, time.monotonic())
+            if job is None:
                 driver.is_funded = False
                 return
+            driver.job_number = job.number
             if job.state >= JobState.CLOSING:
                 driver.end("the job is over", may_clean_up=False)
-            if not driver.is_funded:
-                place = await read_assignment(self._access, stored.job, stored.k)
-                # A script may have put its whole purse into jobs, but has then sent a transaction.
-                has_purse = await self._access.balance(account) or await self._access.nonce(account)
-                driver.is_funded = bool(place is not None and place.cap and has_purse)
+            driver.is_funded = driver.is_funded or await self._has_money(driver)
+
+    async def _has_money(self, driver: Driver) -> bool:
+        """Return whether the chain shows the outer job's cap and the purse."""
+        account = Address(driver.stored.grant.account)
+        place = await read_assignment(self._access, driver.job_number, driver.stored.k)
+        # A script may have put its whole purse into jobs, but has then sent a transaction.
+        has_purse = await self._access.balance(account) or await self._access.nonce(account)
+        return bool(place is not None and place.cap and has_purse)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from noria._core import MachineFailure
-from noria.market.messages import REASON_CHARACTERS_MAX, Shape
+from noria.market.messages import NOT_MEMBER, REASON_CHARACTERS_MAX, Shape
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.native.driver.supervisor import Driver
 from noria.native.outputs import pack_output
@@ -79,6 +79,9 @@ class DriverOrder:
         if assignment.units.get(unit.number) is unit or not assignment.is_canonical:
             return
         failure = assignment.failures.get(unit.number)
+        # The host judges the owner's membership itself, because a lost branch can take it away for a moment.
+        if failure is not None and failure.reason == NOT_MEMBER:
+            return
         self.driver.end((failure and failure.message) or "its order was cancelled", may_clean_up=False)
 
     def mark_paid(self) -> None:

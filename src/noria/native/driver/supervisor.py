@@ -14,12 +14,14 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 import msgspec
 import structlog
 
 from noria._core import MachineFailure
+from noria.bindings.market.job_search import RuledOut
 from noria.market.messages import REASON_CHARACTERS_MAX, ScriptPhase, ScriptState
 from noria.native.calls import Call
 from noria.native.driver import terms
@@ -76,6 +78,10 @@ class Driver:
     ----------
     is_funded
         Whether the node has seen the outer job, its cap and the purse.
+    job_number, ruled_out
+        The outer job's last known number, and the memory of the searches for it.
+    unserved_since
+        The monotonic time since which the chain has not shown its owner as a member.
     orders
         What to call at the end, for each order that waits for it.
     """
@@ -87,6 +93,9 @@ class Driver:
         self.has_ended = stored.ended_at is not None
         self._is_end_stored = self.has_ended
         self.is_funded = False
+        self.job_number = stored.job
+        self.ruled_out = RuledOut()
+        self.unserved_since = inf
         self.orders: dict[object, Callable[[], None]] = {}
         self._files: FolderSource | None = None
         self._run: Run | None = None
