@@ -36,7 +36,8 @@ async def settle_once(script: Submitted, seconds: float = 60) -> Settled:
 async def settle_finally(script: Submitted) -> None:
     await settle_once(script)
     script.chain.finalise()
-    assert await settle_once(script) == Settled(0, 0, True)
+    settled = await settle_once(script)
+    assert (settled.locked, settled.is_final) == (0, True)
     assert script.record.is_settled
 
 
@@ -76,10 +77,10 @@ async def test_the_wallet_ends_with_all_but_the_work_and_the_fees(chain) -> None
     await chain.vote(WALLET.address, False)
 
     closing = await settle_once(script, 0)
-    assert (closing.returned, closing.is_final) == (0, False)
+    assert (script.record.returned, closing.is_final) == (0, False)
     assert BUDGET + 39 * NOR < closing.locked < BUDGET + 40 * NOR
     swept = await settle_once(script)
-    assert swept.returned > BUDGET - NOR
+    assert BUDGET - NOR < script.record.returned < BUDGET
     assert (swept.locked, swept.is_final, script.record.is_settled) == (0, False, False)
     await settle_finally(script)
     assert await chain.balance(script.key.address) == 0
@@ -122,9 +123,26 @@ async def test_a_crash_while_settling_loses_nothing(chain, needs_loan: bool) -> 
         has_crashed, chain.steps_left = chain.steps_left is None, None
         await settle_finally(script)
         assert await chain.balance(WALLET.address) == before - chain.fees(WALLET, script.key)
+        last = next(each for each in reversed(chain.sent) if each.sender == script.key.address)
+        assert script.record.returned == last.value > 99 * NOR
         if not has_crashed:
             break
     assert steps >= 10
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+async def test_a_sweep_whose_nonce_the_script_takes_is_not_counted(chain, is_refused: bool) -> None:
+    script = Submitted(chain)
+    await fill(script)
+
+    async def be_overtaken(raw: bytes):
+        del chain.send
+        await chain.pay(script.key, HOST.address, 100 * NOR)
+        return await chain.send(raw) if is_refused else bytes(32)
+
+    chain.send = be_overtaken
+    await settle_finally(script)
+    assert script.record.returned == chain.sent[-1].value < BUDGET - 100 * NOR
 
 
 async def test_a_transfer_that_a_node_has_held_back_cannot_arrive_after_the_settlement(chain) -> None:
@@ -149,6 +167,9 @@ async def test_a_purse_whose_nonce_was_taken_is_never_sent_under_another(chain) 
     with pytest.raises(PurseError, match="still in the wallet"):
         await fill(script)
     assert await chain.balance(script.key.address) == 0
+    assert not (await settle_once(script)).was_filled
+    await settle_finally(script)
+    assert script.record.lacks_purse
 
 
 async def test_a_host_that_empties_the_purse_gets_it_once(chain) -> None:

@@ -216,6 +216,8 @@ class Story:
         lost = WALLET_WEI - await self.group.chain.direct.access.balance(WALLET.address)
         missing = lost - work - own_core - fees
         require(not missing, "the wallet has all but the work and the fees", f"{missing} wei are missing")
+        left = self.record.budget - work - self._fees({account})
+        require(self.record.returned == left, "the returned sum is true", self.record.returned - left)
         require(0 < work <= self.worked * SECOND_WEI, "only work is paid", work / SECOND_WEI)
         require(0 < own_core <= script_seconds * SECOND_WEI, "only work is paid", own_core / SECOND_WEI)
         say(

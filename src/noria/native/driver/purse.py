@@ -70,17 +70,17 @@ class Settled:
 
     Attributes
     ----------
-    returned
-        The wei that this call has moved from the driver's account to the wallet.
     locked
-        The wei that are still in that account, in its jobs or in the outer job.
+        The wei that are still in the driver's account, in its jobs or in the outer job.
     is_final
         Whether nothing is left, in blocks that cannot be undone. Until then, `settle` must be repeated.
+    was_filled
+        Whether the purse has ever arrived in the driver's account.
     """
 
-    returned: int
     locked: int
     is_final: bool
+    was_filled: bool = True
 
 
 async def default_purse(
@@ -131,7 +131,7 @@ async def settle(
     """End a driver's jobs, and move what is left to the wallet. It needs neither the host nor membership.
 
     This also ends a driver that still runs. It waits up to `wait_seconds` for the refunds of closed jobs, but
-    not for finality. Once all is final, it saves the record with `is_settled`.
+    not for finality. It saves the record with `returned`, and once all is final with `is_settled`.
 
     Raises
     ------
@@ -143,9 +143,12 @@ async def settle(
     while await settlement.advance() and await _next_block(access, deadline):
         pass
     settled = await settlement.outcome()
-    if settled.is_final != record.is_settled:
-        record.is_settled = settled.is_final
-        save(record)
+    mined = await access.mined_nonce(Address(record.grant.account))
+    record.returned = sum(wei for nonce, wei in record.sweeps.items() if nonce < mined)
+    record.is_settled = settled.is_final
+    if settled.is_final and not settled.was_filled:
+        record.purse_nonce = None  # Another transaction has it.
+    save(record)
     return settled
 
 
@@ -188,7 +191,6 @@ class _Settlement:
     key: PrivateKey
     record: Record
     save: Save
-    returned: int = 0
 
     async def advance(self) -> bool:
         """Send what is due, and return whether a later block will allow more."""
@@ -227,7 +229,8 @@ class _Settlement:
         is_quiet = accounts_final >= await access.nonce(account)
         is_paid = all(nonce < wallets_final for nonce in self._payment_nonces())
         is_empty = not (locked or found.jobs or found.unread)
-        return Settled(self.returned, locked, is_empty and is_closed and is_quiet and is_paid)
+        is_final = is_empty and is_closed and is_quiet and is_paid
+        return Settled(locked, is_final, await _was_used(access, account))
 
     async def _outer_job(self) -> Job | None:
         record = self.record
@@ -287,17 +290,29 @@ class _Settlement:
             value=value,
             data=b"",
         )
+        earlier = self.record.sweeps
+        # Sweeps with later nonces belong to a lost branch.
+        self._save_sweeps({each: wei for each, wei in earlier.items() if each < nonce} | {nonce: value})
         try:
             transaction = await access.send(raw)
         except TransactionRefused:
-            return False  # Another transaction of the account is under way.
+            # Another transaction of the account is under way, perhaps an earlier sweep.
+            self._save_sweeps(earlier)
+            return False
         deadline = _deadline(max(SEND_SECONDS, confirmation_wait_seconds(access)))
         while await access.mined_nonce(account) <= nonce and await _next_block(access, deadline):
             pass
-        if (result := await access.result(transaction)) is None or not result.ok:
-            return False
-        self.returned += value
-        return True
+        # The nonce is read first, so that a missing result then means another transaction.
+        is_spent = await access.mined_nonce(account) > nonce
+        if (result := await access.result(transaction)) is not None and result.ok:
+            return True
+        if is_spent:
+            self._save_sweeps(earlier)
+        return False
+
+    def _save_sweeps(self, sweeps: dict[int, int]) -> None:
+        self.record.sweeps = sweeps
+        self.save(self.record)
 
 
 def _key_of(access: ChainAccess, wallet: PrivateKey, record: Record) -> PrivateKey:

@@ -72,8 +72,10 @@ class Record(msgspec.Struct, kw_only=True):
         The nonces of the wallet's transfers of the purse and of a loan for gas. Each is saved first.
     is_settled
         Whether all that was left has returned, in final blocks.
+    sweeps
+        The wei of each transfer from the driver's account to the wallet, by its nonce. Each is saved first.
     returned
-        The wei that have come back from the purse so far.
+        The sum of those that were in a block at the last look.
     title, created
         The command, and the Unix time at which it was submitted.
     is_cancelled
@@ -94,6 +96,7 @@ class Record(msgspec.Struct, kw_only=True):
     purse_nonce: int | None = None
     loan_nonce: int | None = None
     is_settled: bool = False
+    sweeps: dict[int, int] = {}
     returned: int = 0
     title: str = ""
     created: float = 0

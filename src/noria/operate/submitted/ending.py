@@ -72,7 +72,7 @@ async def return_money(access: RequesterAccess, record: Record, wait_seconds: fl
         If the chain fails. The call can be repeated.
     """
     if record.is_settled:
-        return _money_words(record, Settled(0, 0, True))
+        return _money_words(record, Settled(0, is_final=True, was_filled=not record.lacks_purse))
     key = records.owner_wallet(record).key
     try:
         settled = await settle(access, key, record, records.save_record, wait_seconds=wait_seconds)
@@ -81,14 +81,12 @@ async def return_money(access: RequesterAccess, record: Record, wait_seconds: fl
             f"the money of {records.job_words(record)} has not all returned ({error}): "
             "`noria job list` tries again"
         ) from error
-    record.returned += settled.returned
-    records.save_record(record)
     _note_closing(record)
     return _money_words(record, settled)
 
 
 def _money_words(record: Record, settled: Settled) -> str:
-    if record.lacks_purse:
+    if not settled.was_filled:
         words = "the purse has never left your wallet"
     else:
         purse = f" of the purse's {short_amount(record.budget)}" if record.budget else ""
