@@ -114,7 +114,7 @@ class HostWorld(World):
         return await self.miner.ask(Script(signature, name, action, path, offset), "laptop")
 
     async def state(self):
-        return (await self.script("state")).states[0]
+        return (await self.script("state")).state
 
     async def log(self):
         return (await self.script("log")).data.decode()

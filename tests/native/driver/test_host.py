@@ -60,7 +60,7 @@ async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
     assert (result.status, result.fuel) == (Status.FAILED, result.milliseconds * SECOND // 1000)
     assert b"5ec2e7" not in (world.folder / terms.STATE_FILE).read_bytes()
 
-    assert not (await world.script("list", key=STRANGER, name="")).states
+    assert not (await world.script("state", key=STRANGER)).state
     assert await declined(world.script("read", "new", key=STRANGER)) == "no-script"
     await world.script("delete", key=STRANGER)
     world.members.clear()
@@ -68,7 +68,7 @@ async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
     assert (await world.script("read", "new")).data == b"old"
     await world.script("delete")
     assert not world.folder.exists()
-    assert not (await world.script("state")).states
+    assert not (await world.script("state")).state
 
 
 async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
@@ -87,10 +87,8 @@ async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
     assert not await other.order(call(other, 0), voucher=RICH)
     assert (await world.eventually(other.collect, lambda got: got.results)).results[0].status == Status.OK
     drained = await world.miner.ask(Drain(OWNERS, 0), "owner")
-    assert (drained.undelivered, [job.running.cores for job in drained.jobs]) == (
-        1,
-        [0],
-    )  # Only the other job has a result.
+    # Only the other job has a result.
+    assert (drained.undelivered, [job.running.cores for job in drained.jobs]) == (1, [0])
     assert [job.script for job in (await world.miner.ask(AskDetails(OWNERS), "owner")).jobs] == [NAME]
 
     assert await declined(world.script("delete")) == "running"
@@ -187,7 +185,8 @@ async def test_a_script_that_exceeds_its_storage_keeps_its_files_and_ends_no_oth
     assert (await world.script("files")).files[-1].size > 4 << 20
     assert world.machine.storage.room() < 12 << 20
     assert "no storage left" in (await world.order("true", job=3, session=STRANGER))[1]
-    assert [one.phase for one in (await world.script("list", name="")).states] == ["running", "ended"]
+    other = await world.script("state", name=terms.driver_name(OTHER_SESSION.address))
+    assert other.state.phase != "ended"
 
 
 async def test_a_script_waits_while_the_disk_is_full(world, monkeypatch):

@@ -15,14 +15,12 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 
 DRIVER_NAME: Final = r"[0-9a-f]{16}"
-SCRIPTS_MAX: Final = 256
-"""Most states in one `ScriptAnswer`."""
 SCRIPT_FILES_MAX: Final = 2048
 """Most files in one `ScriptAnswer`. `ScriptAnswer.next_offset` leads to the others."""
 SCRIPT_PATH_MAX: Final = 1024
 OMITTED_MAX: Final = 32
 
-ScriptAction: TypeAlias = Literal["list", "state", "log", "files", "read", "stop", "delete"]
+ScriptAction: TypeAlias = Literal["state", "log", "files", "read", "stop", "delete"]
 ScriptPhase: TypeAlias = Literal["stored", "running", "ended"]
 ScriptPath: TypeAlias = Annotated[str, Meta(max_length=SCRIPT_PATH_MAX)]
 
@@ -85,8 +83,8 @@ class Scripts(Message, frozen=True):
     ----------
     free
         The number of further drivers that it takes now.
-    version, python
-        The versions of its Noria and of the Python that runs it, such as ``0.8.0`` and ``3.12``.
+    version
+        The version of its Noria, such as ``0.8.0``.
     uptime_percent, observed_hours
         By its own word, how much of the recent time it has been on, and how long that time is.
     memory_bytes, storage_bytes
@@ -95,7 +93,6 @@ class Scripts(Message, frozen=True):
 
     free: Count
     version: Name
-    python: Name
     uptime_percent: Annotated[int, Meta(ge=0, le=100)]
     observed_hours: Count = 0
     memory_bytes: Count = 0
@@ -110,7 +107,7 @@ class Script(Message, frozen=True, tag="script", omit_defaults=True):
     signature
         The owner's wallet signs `script_digest`, which names the sending peer.
     name
-        The driver's name; empty for ``list``.
+        The driver's name.
     path
         The file to ``read``.
     offset
@@ -118,7 +115,7 @@ class Script(Message, frozen=True, tag="script", omit_defaults=True):
     """
 
     signature: Signed
-    name: Annotated[str, Meta(pattern=rf"\A({DRIVER_NAME})?\Z")]
+    name: Annotated[str, Meta(pattern=rf"\A{DRIVER_NAME}\Z")]
     action: ScriptAction
     path: ScriptPath = ""
     offset: Count = 0
@@ -155,14 +152,13 @@ class ScriptFile(Message, frozen=True, omit_defaults=True):
 
     Attributes
     ----------
-    hash, sent_hash
-        The hashes of its content now and when it was sent; None if it is deleted, or was not sent.
+    hash
+        The hash of its content; None if it is deleted.
     """
 
     path: ScriptPath
     size: Count = 0
     hash: Hash | None = None
-    sent_hash: Hash | None = None
     is_deleted: bool = False
 
 
@@ -172,7 +168,7 @@ class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True
     With the first of the `files` come sentences about the `omitted` ones, such as links, which cannot return.
     """
 
-    states: Annotated[tuple[ScriptState, ...], Meta(max_length=SCRIPTS_MAX)] = ()
+    state: ScriptState | None = None
     files: Annotated[tuple[ScriptFile, ...], Meta(max_length=SCRIPT_FILES_MAX)] = ()
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)] = b""
     next_offset: Count | None = None

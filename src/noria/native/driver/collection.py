@@ -145,7 +145,7 @@ class _Walk:
             found = file_hash(descriptor, size, self._check)
         self._unseen.discard(path)
         if found != self._sent.get(path):
-            self._listing.files.append(ScriptFile(path, size, found, self._sent.get(path)))
+            self._listing.files.append(ScriptFile(path, size, found))
 
     def _omit(self, path: str, reason: str) -> None:
         self._unknown.add(path)
@@ -161,7 +161,7 @@ class _Walk:
             parts = path.split("/")
             above = ("/".join(parts[:count]) for count in range(len(parts) + 1))
             if self._unknown.isdisjoint(above) and len(path) <= SCRIPT_PATH_MAX:
-                listing.files.append(ScriptFile(path, sent_hash=self._sent[path], is_deleted=True))
+                listing.files.append(ScriptFile(path, is_deleted=True))
         if more := self._omitted_count - len(listing.omitted):
             listing.omitted.append(f"{more:,} more cannot return")
         return listing

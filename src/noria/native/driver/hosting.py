@@ -19,7 +19,7 @@ from noria.bindings.lost_branches import REPLAY_SECONDS
 from noria.bindings.market.job_search import search_job
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_assignment
-from noria.market.messages import SCRIPTS_MAX, Grant, Script, ScriptAnswer, Scripts
+from noria.market.messages import Grant, Script, ScriptAnswer, Scripts
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import OrphanCall
 from noria.native.calls import Call
@@ -39,6 +39,8 @@ SHARE: Final = 2
 """
 SHARE_BYTES_MIN: Final = 1 << 20
 """With less room, a driver could not even keep its wallet and its journal."""
+SCRIPTS_MAX: Final = 256
+"""Most folders of one owner."""
 LOOK_SECONDS: Final = 1.0
 """How often the chain is read for each living driver. Its owner waits for `is_funded` before leaving."""
 LOST_SECONDS: Final = 3600.0
@@ -173,8 +175,7 @@ class Drivers:
         share_bytes = self._next_share_bytes
         free = self._free_places if share_bytes >= SHARE_BYTES_MIN else 0
         percent, hours = self._uptime.measure()
-        python = self._machine.view.own.version
-        return Scripts(free, self._version, python, percent, hours, self._free_memory_bytes, share_bytes)
+        return Scripts(free, self._version, percent, hours, self._free_memory_bytes, share_bytes)
 
     # ------------------------------------------------------------ orders
 

@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 import structlog
 
-from noria.market.messages import SCRIPT_FILES_MAX, SCRIPTS_MAX, Script, ScriptAnswer
+from noria.market.messages import SCRIPT_FILES_MAX, Script, ScriptAnswer
 from noria.market.miner.admission import Declined
 from noria.native.driver import terms
 from noria.native.driver.collection import Listing, list_changes, read_piece, read_written
@@ -75,9 +75,6 @@ class ScriptRequests:
 
     async def answer(self, owner: bytes, request: Script) -> ScriptAnswer:
         """Serve a request that `owner` has signed, or raise `Declined`."""
-        if request.action == "list":
-            states = [each.state() for (account, _), each in self._drivers.items() if account == owner]
-            return ScriptAnswer(tuple(states[:SCRIPTS_MAX]))
         key = owner, request.name
         if (driver := self._drivers.get(key)) is None:
             if request.action in ("state", "delete"):
@@ -92,7 +89,7 @@ class ScriptRequests:
             return ScriptAnswer()
         # Until then, the folder has nothing of the script's, and a missing file is not a deleted one.
         if request.action in ("state", "stop") or not driver.stored.is_unpacked:
-            return ScriptAnswer((driver.state(),))
+            return ScriptAnswer(driver.state())
         with self._using_disk(owner):
             if request.action == "files":
                 return await self._files(key, driver, request.offset)
@@ -129,7 +126,7 @@ class ScriptRequests:
             data, has_more = await asyncio.to_thread(read_piece, kept, terms.LOG, request.offset)
         else:
             data, has_more = await asyncio.to_thread(read_written, kept, request.path, request.offset)
-        return ScriptAnswer((state,), data=data, next_offset=request.offset + len(data) if has_more else None)
+        return ScriptAnswer(state, data=data, next_offset=request.offset + len(data) if has_more else None)
 
     async def _files(self, key: Key, driver: Driver, offset: int) -> ScriptAnswer:
         snapshot = self._snapshots.get(key)

@@ -59,8 +59,7 @@ class ScriptLink:
 
     async def state(self) -> ScriptState | None:
         """Return the script's state, or None if the host says that it has no such script."""
-        answer = await self.ask("state")
-        return next((each for each in answer.states if each.name == self._record.name), None)
+        return (await self.ask("state")).state
 
     async def ask(self, action: ScriptAction, path: str = "", offset: int = 0) -> ScriptAnswer:
         """Send one request, and repeat it while the host is busy."""
