@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from noria.bindings.members import is_member
 from noria.client import sponsors
+from noria.market.miner.grants import LIFE_SECONDS_MAX
 from noria.market.sponsorship import Admit, AdmitUntil, Pay, Pending, Sponsor
 from noria.native.driver.account import admit_for_old, make_grant
 from noria.node.group import driver_admissions, payer
@@ -155,3 +156,14 @@ async def test_an_invitation_s_drivers_are_bounded_and_have_no_drivers(issuer: I
     assert await issuer.admit(first) is None
     assert "not served" in await issuer.admit(Submitted(issuer.chain, "nested", first.key))
     assert "already has 1 scripts" in await issuer.admit(Submitted(issuer.chain, "second"))
+
+
+async def test_neither_a_lasting_member_nor_an_endless_grant_is_recorded(issuer: Issuer) -> None:
+    chain = issuer.chain
+    member, endless = (Submitted(chain, name) for name in ("member", "endless"))
+    await chain.vote(member.key.address, True)
+    assert await issuer.admit(member) is None
+    until = int(chain.now()) + LIFE_SECONDS_MAX + 1
+    endless.grant = make_grant(WALLET, chain.genesis_root, HOST.address, endless.session, 0, until)
+    assert "too late" in await issuer.admit(endless)
+    assert issuer.issued.drivers() == []

@@ -1,5 +1,6 @@
 """A miner counts a driver as its owner exactly while the grant lives, against the real contracts."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
@@ -199,3 +200,21 @@ async def test_an_unreadable_chain_keeps_the_last_verdict_but_not_past_the_limit
         await miner.grants.accept(Submitted(miner.chain, "new").grant)
     miner.ahead = DAY
     assert not await miner.serves(script)
+
+
+async def test_a_cancellation_outlives_a_restart_and_the_loss_of_its_branch(
+    miner: Miner, monkeypatch
+) -> None:
+    script, job = await miner.running()
+    await miner.chain.close(WALLET, job)
+    assert not await miner.serves(script)
+    await miner.restart()
+    monkeypatch.setattr(rules, "search_job", lambda *_, **__: asyncio.sleep(0))
+    assert not await miner.serves(script)
+
+
+async def test_a_list_of_accounts_does_not_save_an_expelled_host(miner: Miner) -> None:
+    script = Submitted(miner.chain)
+    grants = Grants(miner.chain, miner.journal, lambda _: asyncio.sleep(0, True), miner.chain.now)
+    with pytest.raises(Declined, match="is no member"):
+        await grants.accept(signed(miner, script.grant, WALLET, script.key, host=OTHER.address))

@@ -9,6 +9,9 @@ import pytest
 from noria.bindings.access import TransactionRefused
 from noria.bindings.market.views import read_floor_price, read_job
 from noria.bindings.sending import CLOSING_GAS_WEI
+from noria.client.purse import purse_refusal
+from noria.client.wallet import SponsorUnreached
+from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.driver import purse
 from noria.native.driver.account import driver_key
@@ -255,3 +258,59 @@ async def test_the_wallet_alone_recovers_a_purse_whose_record_is_lost(chain) -> 
     await settle_finally(script)
     assert await chain.balance(WALLET.address) == before - 1 - chain.fees(WALLET, script.key)
     assert await lost_records(chain, WALLET, set()) == []
+
+
+async def test_a_miner_that_no_job_would_hire_does_not_enlarge_the_default(chain, monkeypatch) -> None:
+    floor = await read_floor_price(chain)
+    usual = await default_purse(chain, WALLET, 1, 100)
+
+    async def asked_by(_, miner: bytes) -> int:
+        return PRICE_FACTOR * floor + 1 if miner == HOST.address else 2 * floor
+
+    monkeypatch.setattr(purse, "read_eligible_price", asked_by)
+    assert await default_purse(chain, WALLET, 1, 100) == 2 * usual
+
+
+@pytest.mark.parametrize("undoable", ["opening", "closing", "purse", "sweep"])
+async def test_nothing_is_settled_while_a_lost_branch_could_undo_one_step(chain, undoable: str) -> None:
+    script = Submitted(chain)
+    if undoable == "opening":
+        # On the winning branch, the outer job's opening may have this nonce.
+        await chain.pay(WALLET, OTHER.address, 1)
+    elif undoable == "closing":
+        await script.open()
+        chain.finalise()
+    elif undoable == "purse":
+        await script.open()
+        await settle_finally(script)
+        chain.holds = True
+        with pytest.raises(Crash):
+            await fill(script)
+        chain.holds = False
+    else:
+        await fill(script)
+        chain.finalise()
+    settled = await settle_once(script)
+    assert (settled.locked, settled.is_final, script.record.is_settled) == (0, False, False)
+    await settle_finally(script)
+
+
+async def test_a_job_that_is_worth_less_than_the_loan_gets_none(chain) -> None:
+    script = Submitted(chain)
+    await fill(script)
+    await chain.open(script.key, SESSION.address, CLOSING_GAS_WEI)
+    await empty_account(script, HOST.address)
+    before = await chain.balance(WALLET.address)
+    assert (await settle_once(script)).locked == CLOSING_GAS_WEI
+    assert await chain.balance(WALLET.address) == before
+
+
+async def test_a_script_without_money_waits_only_while_a_refund_is_due(chain) -> None:
+    script = Submitted(chain)
+    await fill(script)
+    job = await chain.open(script.key, SESSION.address, 100 * NOR)
+    refusal = await purse_refusal(chain, script.key.address)
+    assert "larger `noria job submit --budget`" in str(refusal)
+    assert not isinstance(refusal, SponsorUnreached)
+    await chain.close(script.key, job)
+    assert isinstance(await purse_refusal(chain, script.key.address), SponsorUnreached)
