@@ -10,7 +10,15 @@ from dataclasses import dataclass, field
 import pytest
 
 from noria.bindings.typed_data import details_hash, terms_hash
-from noria.market.messages import NATIVE_DETAILS, Detach, Native, Order, Script, native_digest, script_digest
+from noria.market.messages import (
+    NATIVE_DETAILS,
+    AskScript,
+    Detach,
+    Native,
+    Order,
+    native_digest,
+    script_digest,
+)
 from noria.market.miner import replay
 from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
@@ -111,7 +119,7 @@ class HostWorld(World):
 
     async def script(self, action, path="", offset=0, *, key=BOSS, name=NAME):
         signature = key.sign(script_digest(ROOT, "laptop"))
-        return await self.miner.ask(Script(signature, name, action, path, offset), "laptop")
+        return await self.miner.ask(AskScript(signature, name, action, path, offset), "laptop")
 
     async def state(self):
         return (await self.script("state")).state

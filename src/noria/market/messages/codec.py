@@ -8,7 +8,7 @@ from typing import Final, TypeAlias, TypeVar
 import msgspec
 
 from noria.market.messages.activity import AskActivity, AskDetails, Drain, EndJob, MachineActivity
-from noria.market.messages.drivers import Granted, OnBehalf, Script, ScriptAnswer
+from noria.market.messages.drivers import AskScript, Granted, OnBehalf, ScriptAnswer
 from noria.market.messages.fields import MESSAGE_BYTES_MAX, REASON_CHARACTERS_MAX, MalformedWorkMessage
 from noria.market.messages.offers import (
     Ask,
@@ -78,7 +78,7 @@ WorkRequest: TypeAlias = (
     | Drain
     | EndJob
     | OnBehalf
-    | Script
+    | AskScript
     | Hello
     | SessionRequest
 )

@@ -99,7 +99,7 @@ class Scripts(Message, frozen=True):
     storage_bytes: Count = 0
 
 
-class Script(Message, frozen=True, tag="script", omit_defaults=True):
+class AskScript(Message, frozen=True, tag="script", omit_defaults=True):
     """Look at one of the signer's drivers, or stop or delete it. The response is `ScriptAnswer`.
 
     Attributes
@@ -163,7 +163,7 @@ class ScriptFile(Message, frozen=True, omit_defaults=True):
 
 
 class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True):
-    """The response to `Script`. `next_offset` is the offset of the rest; None if there is no more.
+    """The response to `AskScript`. `next_offset` is the offset of the rest; None if there is no more.
 
     With the first of the `files` come sentences about the `omitted` ones, such as links, which cannot return.
     """

@@ -11,11 +11,11 @@ from noria.bindings.market.values import Job
 from noria.market.messages import (
     NATIVE_DETAILS,
     NATIVE_PROGRAM,
+    AskScript,
     Hello,
     NativeOffer,
     NativeUse,
     Refused,
-    Script,
     ScriptAnswer,
     Scripts,
     Shape,
@@ -191,7 +191,7 @@ class NativeHost(Protocol):
     def script_names(self) -> dict[int, str]:
         """Return the name of each living driver, by the number of its outer job."""
 
-    async def answer_script(self, owner: Address, request: Script) -> ScriptAnswer:
+    async def answer_script(self, owner: Address, request: AskScript) -> ScriptAnswer:
         """Serve a request that the owner of drivers has signed, or raise `Declined`."""
 
     async def read_output(self, account: Address, unit: bytes, offset: int, size: int) -> bytes:

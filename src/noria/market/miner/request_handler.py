@@ -30,6 +30,7 @@ from noria.market.messages import (
     Ask,
     AskActivity,
     AskEnclave,
+    AskScript,
     Attest,
     Collect,
     Collected,
@@ -56,7 +57,6 @@ from noria.market.messages import (
     Read,
     ReadChunks,
     Refused,
-    Script,
     ScriptAnswer,
     SessionRequest,
     Stored,
@@ -190,7 +190,7 @@ class WorkRequestHandler:
                     answer = ModelList([]) if models is None else await models.answer(message, request.peer)
                 case Native():
                     answer = await self._offer(message, request.peer)
-                case Script():
+                case AskScript():
                     answer = await self._script(message, request.peer)
                 case AskActivity():
                     answer = await self.activity.answer(message, request.peer)
@@ -303,7 +303,7 @@ class WorkRequestHandler:
             offer = msgspec.structs.replace(offer, scripts=host.script_offer())
         return offer if native.wants_shapes else offer.without_shapes()
 
-    async def _script(self, script: Script, peer: PeerId) -> ScriptAnswer:
+    async def _script(self, script: AskScript, peer: PeerId) -> ScriptAnswer:
         owner = signer_of(script_digest(self._signer.genesis_root, peer), script.signature)
         if owner is None:
             raise Declined("wrong-signature", "the request about a script has no valid signature")

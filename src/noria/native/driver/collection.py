@@ -10,8 +10,8 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
@@ -20,8 +20,8 @@ from typing import Final
 from noria.market.messages import OMITTED_MAX, PIECE_BYTES_MAX, SCRIPT_PATH_MAX, ScriptFile
 from noria.native.driver import terms
 from noria.native.driver.store import file_hash
+from noria.native.jail.opening import open_as
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX
-from noria.primitives.system.storage import O_PATH
 
 ENTRIES_MAX: Final = 2 * INODES_MAX
 """A script is stopped at half of this, but can create more files before it is measured again."""
@@ -32,7 +32,7 @@ _SHOWN_CHARACTERS: Final = 200
 
 
 @dataclass(slots=True)
-class Listing:
+class WrittenFiles:
     """The new, changed and deleted files of a project, and sentences about what cannot return."""
 
     files: list[ScriptFile] = field(default_factory=list)
@@ -40,7 +40,7 @@ class Listing:
 
 
 def read_written(kept: Path, path: str, offset: int) -> tuple[bytes, bool]:
-    """Like `read_piece`, for a path of a `Listing`."""
+    """Like `read_piece`, for a path of a `WrittenFiles`."""
     folder = terms.HOME if path.startswith(HOME_PREFIX) else terms.PROJECT
     return read_piece(kept / folder, path.removeprefix(HOME_PREFIX), offset)
 
@@ -51,45 +51,27 @@ def read_piece(folder: Path, path: str, offset: int) -> tuple[bytes, bool]:
     if len(parents) > DEPTH_MAX or "\0" in path or {"", ".", ".."}.intersection(parts):
         raise OSError(errno.EINVAL, "the path is not plain")
     with ExitStack() as stack:
-        parent = stack.enter_context(_opened(str(folder), None, stat.S_IFDIR))
+        parent = stack.enter_context(open_as(str(folder), None, stat.S_IFDIR))
         for each in parents:
-            parent = stack.enter_context(_opened(each, parent, stat.S_IFDIR))
-        descriptor = stack.enter_context(_opened(name, parent, stat.S_IFREG))
+            parent = stack.enter_context(open_as(each, parent, stat.S_IFDIR))
+        descriptor = stack.enter_context(open_as(name, parent, stat.S_IFREG))
         size = os.fstat(descriptor).st_size
         data = os.pread(descriptor, PIECE_BYTES_MAX, offset) if offset < size else b""
         return data, bool(data) and offset + len(data) < size
 
 
-def list_changes(kept: Path, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]) -> Listing:
+def list_changes(
+    kept: Path, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]
+) -> WrittenFiles:
     """Compare a script's project and home with the hashes of its sent files, or raise `OSError`.
 
     At most `bytes_max` are read, since a sparse file can have any size. `check` may raise to end the work.
     """
     walk = _Walk(sent, bytes_max, check)
     for folder, prefix in (terms.PROJECT, ""), (terms.HOME, HOME_PREFIX):
-        with _opened(str(kept / folder), None, stat.S_IFDIR) as top:
+        with open_as(str(kept / folder), None, stat.S_IFDIR) as top:
             walk.visit(top, prefix)
     return walk.finish()
-
-
-@contextmanager
-def _opened(name: str, parent: int | None, kind: int) -> Iterator[int]:
-    """Open a name for reading if it is of this kind, whichever permissions the script has given it."""
-    with ExitStack() as stack:
-        handle = os.open(name, O_PATH | os.O_NOFOLLOW, dir_fd=parent)
-        stack.callback(os.close, handle)
-        mode = os.fstat(handle).st_mode
-        if stat.S_IFMT(mode) != kind:
-            raise OSError(errno.EINVAL, "it is a link" if stat.S_ISLNK(mode) else "it is no ordinary file")
-        # This path leads to the inode that was examined, whatever has become of its name.
-        path = f"/proc/self/fd/{handle}"
-        needed = 0o500 if kind == stat.S_IFDIR else 0o400
-        if mode & needed != needed:
-            Path(path).chmod(mode | needed)
-        # Without this flag, a lease of the script would hold up the node.
-        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
-        stack.callback(os.close, descriptor)
-        yield descriptor
 
 
 class _Walk:
@@ -100,7 +82,7 @@ class _Walk:
         self._check = check
         self._bytes_left = bytes_max
         self._entries_left = ENTRIES_MAX
-        self._listing = Listing()
+        self._listing = WrittenFiles()
         self._unseen = set(sent)
         self._unknown: set[str] = set()
         """The paths that were not examined. Sent files at or below them do not count as deleted."""
@@ -134,7 +116,7 @@ class _Walk:
             raise OSError(errno.EINVAL, "its name is reserved")
         if len(path.encode()) > SCRIPT_PATH_MAX or path.count("/") >= DEPTH_MAX:
             raise OSError(errno.ENAMETOOLONG, "its path is too long")
-        with _opened(name, folder, stat.S_IFDIR if is_folder else stat.S_IFREG) as descriptor:
+        with open_as(name, folder, stat.S_IFDIR if is_folder else stat.S_IFREG) as descriptor:
             if is_folder:
                 self.visit(descriptor, f"{path}/")
                 return
@@ -154,7 +136,7 @@ class _Walk:
             shown = ascii(path or ".")[:_SHOWN_CHARACTERS]
             self._listing.omitted.append(f"{shown} cannot return: {reason}")
 
-    def finish(self) -> Listing:
+    def finish(self) -> WrittenFiles:
         """Add the deleted files, and return the result."""
         listing = self._listing
         for path in sorted(self._unseen):

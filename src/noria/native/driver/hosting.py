@@ -19,7 +19,7 @@ from noria.bindings.lost_branches import REPLAY_SECONDS
 from noria.bindings.market.job_search import search_job
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_assignment
-from noria.market.messages import Grant, Script, ScriptAnswer, Scripts
+from noria.market.messages import AskScript, Grant, ScriptAnswer, Scripts
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import OrphanCall
 from noria.native.calls import Call
@@ -249,7 +249,7 @@ class Drivers:
 
     # ------------------------------------------------------------ owners
 
-    async def answer(self, owner: Address, request: Script) -> ScriptAnswer:
+    async def answer(self, owner: Address, request: AskScript) -> ScriptAnswer:
         """Serve the request of a script's owner, or raise `Declined`."""
         if request.action == "state" and (driver := self._drivers.get((owner, request.name))) is not None:
             await self._read_chain(driver)

@@ -16,10 +16,10 @@ from typing import Final, TypeAlias
 
 import structlog
 
-from noria.market.messages import SCRIPT_FILES_MAX, Script, ScriptAnswer
+from noria.market.messages import SCRIPT_FILES_MAX, AskScript, ScriptAnswer
 from noria.market.miner.admission import Declined
 from noria.native.driver import terms
-from noria.native.driver.collection import Listing, list_changes, read_piece, read_written
+from noria.native.driver.collection import WrittenFiles, list_changes, read_piece, read_written
 from noria.native.driver.supervisor import Driver
 from noria.primitives.concurrency.background import BackgroundTasks
 
@@ -38,16 +38,16 @@ _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
-class _Snapshot:
+class _OpenListing:
     """A listing that is being made or read. It `is_final` if the script had ended before it began."""
 
     driver: Driver
     is_final: bool
-    task: asyncio.Task[Listing] = field(init=False)
+    task: asyncio.Task[WrittenFiles] = field(init=False)
     is_dropped: threading.Event = field(default_factory=threading.Event)
     was_sent: bool = False
 
-    def make(self, bytes_max: int) -> Listing:
+    def make(self, bytes_max: int) -> WrittenFiles:
         """List the project. This blocks."""
         folder = self.driver.folder
         return list_changes(folder.kept, folder.sent(), bytes_max, self._check)
@@ -58,12 +58,12 @@ class _Snapshot:
 
 
 class ScriptRequests:
-    """Serves `Script` for the `drivers` of a host. A listing reads at most `bytes_max`."""
+    """Serves `AskScript` for the `drivers` of a host. A listing reads at most `bytes_max`."""
 
     def __init__(self, drivers: dict[Key, Driver], bytes_max: int) -> None:
         self._drivers = drivers
         self._bytes_max = bytes_max
-        self._snapshots: dict[Key, _Snapshot] = {}
+        self._snapshots: dict[Key, _OpenListing] = {}
         self._busy = Counter[bytes]()
         self._tasks = BackgroundTasks("scripts' files", expected=(OSError, Declined))
 
@@ -73,7 +73,7 @@ class ScriptRequests:
             self._drop(key)
         await self._tasks.stop()
 
-    async def answer(self, owner: bytes, request: Script) -> ScriptAnswer:
+    async def answer(self, owner: bytes, request: AskScript) -> ScriptAnswer:
         """Serve a request that `owner` has signed, or raise `Declined`."""
         key = owner, request.name
         if (driver := self._drivers.get(key)) is None:
@@ -108,7 +108,7 @@ class ScriptRequests:
     @contextmanager
     def _using_disk(self, owner: bytes) -> Iterator[None]:
         if self._busy[owner] >= REQUESTS_MAX:
-            raise Declined("busy", "too many concurrent Script requests: try again later")
+            raise Declined("busy", "too many concurrent AskScript requests: try again later")
         self._busy[owner] += 1
         try:
             yield
@@ -118,7 +118,7 @@ class ScriptRequests:
         finally:
             self._busy[owner] -= 1
 
-    async def _read(self, driver: Driver, request: Script) -> ScriptAnswer:
+    async def _read(self, driver: Driver, request: AskScript) -> ScriptAnswer:
         # The state comes first. If it says that the script has ended, the data after it is complete.
         state = driver.state()
         kept = driver.folder.kept
@@ -152,12 +152,12 @@ class ScriptRequests:
             next_offset=end if end < len(listing.files) else None,
         )
 
-    def _begin(self, key: Key, driver: Driver) -> _Snapshot:
+    def _begin(self, key: Key, driver: Driver) -> _OpenListing:
         """Start a listing. An owner has only a few, since each takes a thread and then much memory."""
         self._drop(key)
         for oldest in [each for each in self._snapshots if each[0] == key[0]][: 1 - REQUESTS_MAX]:
             self._drop(oldest)
-        snapshot = self._snapshots[key] = _Snapshot(driver, is_final=driver.has_ended)
+        snapshot = self._snapshots[key] = _OpenListing(driver, is_final=driver.has_ended)
         snapshot.task = self._tasks.spawn(asyncio.to_thread(snapshot.make, self._bytes_max))
         return snapshot
 

@@ -14,11 +14,11 @@ from noria.market.messages import (
     NOT_MEMBER,
     PIECE_BYTES_MAX,
     UNIT_NUMBERS_MAX,
+    AskScript,
     BytesPart,
     NativeOffer,
     NativeUse,
     Refused,
-    Script,
     ScriptAnswer,
     Scripts,
     Shape,
@@ -383,7 +383,7 @@ class Host:
         """Return the name of each living driver, by the number of its outer job."""
         return self._drivers.names() if self._drivers else {}
 
-    async def answer_script(self, owner: Address, request: Script) -> ScriptAnswer:
+    async def answer_script(self, owner: Address, request: AskScript) -> ScriptAnswer:
         """Serve a request that the owner of drivers has signed, or raise `Declined`."""
         if self._drivers is None:
             raise Declined("no-script", f"this miner {NO_CONSENT}")

@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess
 from noria.client.machines.known import recall_names
-from noria.market.messages import MalformedWorkMessage, Script, ScriptAnswer, ScriptState, script_digest
+from noria.market.messages import AskScript, MalformedWorkMessage, ScriptAnswer, ScriptState, script_digest
 from noria.market.messages.drivers import ScriptAction
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
@@ -63,7 +63,7 @@ class ScriptLink:
 
     async def ask(self, action: ScriptAction, path: str = "", offset: int = 0) -> ScriptAnswer:
         """Send one request, and repeat it while the host is busy."""
-        request = Script(self._signature, self._record.name, action, path, offset)
+        request = AskScript(self._signature, self._record.name, action, path, offset)
         is_quick = action in ("state", "stop")
         end = time.monotonic() + (STATE_SECONDS if is_quick else BUSY_SECONDS)
         while True:
