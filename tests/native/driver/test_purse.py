@@ -59,7 +59,8 @@ def test_each_wallet_network_and_script_has_its_own_key() -> None:
 
 async def test_the_default_covers_twice_the_work_but_never_more_than_half_of_the_money(chain) -> None:
     floor = await read_floor_price(chain)
-    assert await default_purse(chain, WALLET, 8, 100) == 2 * 8 * 100 * FUEL_PER_CORE_SECOND * floor
+    assert await default_purse(chain, WALLET, 8, 5_000) == 2 * 8 * 5_000 * FUEL_PER_CORE_SECOND * floor
+    assert await default_purse(chain, WALLET, 8, 100) == await default_purse(chain, WALLET, 8, 3_600)
     half = (await chain.balance(WALLET.address) + 10 * NOR) // 2
     assert await default_purse(chain, WALLET, 10**12, 10**12, 10 * NOR) == half
 

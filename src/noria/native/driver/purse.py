@@ -33,6 +33,7 @@ from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract
 from noria.market.requester.lifecycle.ending import end_job
 from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.client.limits import SECONDS as CALL_SECONDS
 from noria.native.driver.account import driver_key, make_grant
 from noria.native.driver.terms import OUTER_GRACE_SECONDS, Record, driver_name
 from noria.primitives.addresses import checksum_address
@@ -95,7 +96,8 @@ async def default_purse(
     asks = [await read_eligible_price(access, miner) for miner in await read_members(access) or ()]
     # By default, no job hires a dearer miner.
     price = max([floor, *(ask for ask in asks if ask is not None and ask <= PRICE_FACTOR * floor)])
-    wanted = SPARE_FACTOR * cores * seconds * FUEL_PER_CORE_SECOND * price
+    # A call reserves money for its own time limit, however soon the script must end.
+    wanted = SPARE_FACTOR * cores * max(seconds, CALL_SECONDS) * FUEL_PER_CORE_SECOND * price
     obtainable = OWN_ALLOWANCE if allowance is None else allowance
     return min(wanted, (await access.balance(wallet.address) + obtainable) // 2)
 
