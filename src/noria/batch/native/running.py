@@ -35,6 +35,7 @@ from noria.client.files.hub.cache import is_model
 from noria.client.files.places import versions_in
 from noria.client.files.turns import DETACHED
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
+from noria.market.requester.inside import current_grant
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.commands.packages import pinned_versions
 from noria.native.client.connections.option import owner_list
@@ -245,7 +246,8 @@ def command_executor(
 
 def _detachment(job: BatchJob, command: NativeCommand) -> Detachment | None:
     """Return how a command detaches, if it does, or raise `BadArgument`."""
-    if command.detach is None:
+    # The end of a submitted script closes its jobs, so its commands wait for their results.
+    if command.detach is None or current_grant() is not None:
         return None
     if command.output_dir is None:
         raise BadArgument("--detach needs a folder for its orders and results: add --output-dir FOLDER")

@@ -64,7 +64,7 @@ async def list_jobs(
     job that only the chain knows: another machine runs it, or this machine's journal was lost. A `lingering`
     job waits for your next script, which gets its own line; the earlier line is then `adopted`.
 
-    This also returns the money of submitted scripts that have ended.
+    This also returns the money of submitted scripts that have ended, and `--all` finds forgotten ones.
     """
     with opened_journal() as journal:
         jobs, chain = await listed_jobs(journal, node, 1_000_000 if everything else LIST_LIMIT, warn)
@@ -78,6 +78,8 @@ async def list_jobs(
             for each in shown
         ]
     remarks = await submitted.add_scripts(shown, rows, node)
+    if everything and chain is not None and not json_output:
+        remarks += await submitted.lost_scripts(node)
     if len(rows) < len(jobs):
         note("the jobs of deleted networks are hidden: `noria job list --all` shows them")
     CliOutput(job_table(rows), {"jobs": rows}, indent=2).print(as_json=json_output)

@@ -46,7 +46,7 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
     parts = [row["title"]]
     state = row["state"]
     if script := row.get("script"):
-        state = "submitted" if script["phase"] in ("stored", "running", "unknown") else script["phase"]
+        state = script["state"]
         units = "-"
         parts.append(f"on {script['host_name']}, with a purse of {short_amount(int(script['purse_wei']))}")
     parts += confidentiality(row["confidential"])
@@ -75,18 +75,24 @@ def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
 
 def describe_job(answer: dict[str, Any]) -> str:
     """Return a job's JSON values as a list of fields."""
-    return prose_fields(
-        [(f"{name}:", printable(str(value))) for name, value in _job_fields(answer)], width=11, gap=1
-    )
+    fields = _script_fields(answer) if "script" in answer else _job_fields(answer)
+    return prose_fields([(f"{name}:", printable(str(value))) for name, value in fields], width=11, gap=1)
 
 
-def _script_fields(script: dict[str, Any]) -> Iterator[tuple[str, object]]:
+def _script_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
+    script = answer["script"]
+    yield "job", "not opened" if answer["job"] is None else answer["job"]
+    yield "state", script["state"]
+    yield "title", answer["title"]
     yield "script", f"on {script['host_name']}: it {script['words']}"
     if script["advice"]:
         yield "next", script["advice"]
     yield "folder", script["project"]
     purse, returned = (short_amount(int(script[name])) for name in ("purse_wei", "returned_wei"))
-    yield "purse", f"{purse} for its calls, of which {returned} have returned; the budget pays its own core"
+    yield "opened", answer["created"]
+    yield "purse", f"{purse} for its calls, of which {returned} have returned"
+    spent, budget = (short_amount(int(answer[name])) for name in ("spent_wei", "budget_wei"))
+    yield "own core", f"{spent} of at most {budget}, charged at its end"
 
 
 def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
@@ -97,8 +103,6 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if answer["detached"]:
         yield "open", f"it {answer['detached']}"
     yield "title", answer["title"]
-    if script := answer.get("script"):
-        yield from _script_fields(script)
     for line in confidentiality(answer["confidential"]):
         yield "enclaves", line
     if answer["native"]:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +16,7 @@ from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.client.providers.local_network import NoNode
 from noria.client.resume.folder import NAME as RESUME_NAME
+from noria.client.wallet import wallet_address
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
 from noria.native.driver.terms import Record
@@ -51,7 +54,7 @@ async def add_scripts(jobs: list[StoredJob], rows: list[dict[str, Any]], node: s
         each.record.name: watching.script_values(each.record, each.state, each.problem) for each in reviewed
     }
     for stored, row in zip(jobs, rows, strict=True):
-        if (record := records.record_of(stored)) is not None:
+        if (record := records.readable_record_of(stored)) is not None:
             row["script"] = values.get(record.name) or watching.script_values(
                 record, None, "it was not asked"
             )
@@ -65,8 +68,25 @@ async def add_scripts(jobs: list[StoredJob], rows: list[dict[str, Any]], node: s
 
 
 def _story(script: dict[str, Any], money: str = "") -> str:
-    parts = [f"the script on {script['host_name']} {script['words']}", money, script["advice"]]
+    # The words about the money say themselves if some is left.
+    advice = "" if money and script["advice"] == watching.SETTLE else script["advice"]
+    parts = [f"the script on {script['host_name']} {script['words']}", money, advice]
     return "; ".join(filter(None, parts))
+
+
+async def lost_scripts(node: str | None) -> list[str]:
+    """Return remarks about the scripts that hold money of the wallet, but have no record here."""
+    numbers: list[int | None] = []
+    if wallet_address() is not None:
+        # The list of jobs has warned of a missing node.
+        with suppress(NoNode, ChainAccessError):
+            async with requester_access(node) as access:
+                numbers = [record.job for record in await ending.unknown_records(access)]
+    return [
+        f"job {number} is a script that this machine has no record of: in its folder, `noria job collect "
+        f"{number}` fetches its files, and after its end its money"
+        for number in numbers
+    ]
 
 
 async def script_of(stored: StoredJob, node: str | None) -> dict[str, Any]:
@@ -194,8 +214,13 @@ def _file_lines(record: Record, found: Collected) -> Iterator[str]:
     ]
     for names, fate in groups:
         if names:
-            yield f"{count_of(len(names), 'file')} {fate}: {some_names(names)}"
+            yield f"{count_of(len(names), 'file')} {fate}: {some_names(_without_hidden_contents(names))}"
     if found.omitted:
         yield f"left on the member, which keeps the folder for 14 days: {some_names(found.omitted)}"
     if found.state is not None and not any(names for names, _ in groups):
         yield "no new files"
+
+
+def _without_hidden_contents(names: list[str]) -> list[str]:
+    """Name a hidden subfolder, such as that of ``resume=``, in place of its many files."""
+    return list(dict.fromkeys(re.sub(r"(/\.[^/]+/).*", r"\1", name) for name in names))

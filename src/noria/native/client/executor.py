@@ -49,6 +49,7 @@ from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
 from noria.market.requester.closing_report import closing_lines
+from noria.market.requester.inside import current_grant
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.status import JobView
 from noria.native.client.backend import NativeBackend
@@ -577,8 +578,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         JobError
             If the job has failed, or no miner can take one of its calls.
         RuntimeError
-            Without ``detach``, or after `shutdown`.
+            Without ``detach``, after `shutdown`, or in a submitted script.
         """
+        if current_grant() is not None:
+            raise RuntimeError("a submitted script's calls end with it: read their results, and drop leave()")
         if self._detached is None:
             raise RuntimeError('only a detached job goes on alone: pass resume="sweep" and detach="3d"')
         self._lifetime.check_open()

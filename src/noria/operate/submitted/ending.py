@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.lost_branches import is_in_group
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.stored_jobs.store import ELSEWHERE, opened_journal, view_of
 from noria.client.wallet import open_wallet
@@ -57,10 +58,13 @@ class CollectedScript:
     failure: OperationError | None = None
 
 
-def is_over(record: Record, state: ScriptState | None) -> bool:
-    """Return whether settling can end no work. A host that is silent or lacks the script proves nothing."""
+def is_over(record: Record, state: ScriptState | None, now: float) -> bool:
+    """Return whether settling can end no work. A host that is silent or lacks the script proves nothing.
+
+    Before settling, `now` must be the chain's time, because this machine's clock may be ahead.
+    """
     has_ended = record.ending is not None or (state is not None and state.phase == "ended")
-    return has_ended or record.is_cancelled or record.lacks_purse or time.time() > record.grant.until
+    return has_ended or record.is_cancelled or record.lacks_purse or now > record.grant.until
 
 
 async def return_money(access: RequesterAccess, record: Record, wait_seconds: float = REFUND_SECONDS) -> str:
@@ -89,8 +93,10 @@ def _money_words(record: Record, settled: Settled) -> str:
     if not settled.was_filled:
         words = "the purse has never left your wallet"
     else:
-        purse = f" of the purse's {short_amount(record.budget)}" if record.budget else ""
-        words = f"{short_amount(record.returned)}{purse} are back in your wallet"
+        words = f"{short_amount(record.returned)} are back in your wallet"
+        # Both large amounts may look alike when they are rounded.
+        if record.budget > record.returned and not settled.locked:
+            words += f", {short_amount(record.budget - record.returned)} less than the purse"
     if settled.locked:
         words += (
             f"; {short_amount(settled.locked)} are still locked, and a later `noria job list` fetches them"
@@ -120,7 +126,7 @@ async def collect_script(access: RequesterAccess, record: Record, *, waits: bool
     failure = None
     async with link_to(access, record) as link:
         # This wait needs no lock, so the user can still cancel the script. Its time limit bounds it.
-        while waits and not is_over(record, found.state):
+        while waits and not is_over(record, None, time.time()):
             with suppress(HostSilent):
                 if (state := await link.state()) is None or state.phase == "ended":
                     break
@@ -131,11 +137,11 @@ async def collect_script(access: RequesterAccess, record: Record, *, waits: bool
             except OperationError as error:
                 failure = error
                 problem = "" if found.state else str(error)
-            if is_over(record, found.state):
-                try:
+            try:
+                if is_over(record, found.state, (await access.head()).timestamp):
                     money = await return_money(access, record)
-                except OperationError as error:
-                    failure = failure or error
+            except (OperationError, ChainAccessError) as error:
+                failure = failure or OperationError(str(error))
     return CollectedScript(found, money, problem, failure)
 
 
@@ -184,13 +190,14 @@ async def review_scripts(access: RequesterAccess, warn: Callable[[str], None]) -
     ]
     unfinished = [each for each in own if needs_attention(each)]
     answers = await asyncio.gather(*(read_script(access, each) for each in unfinished))
+    now = (await access.head()).timestamp
     found = []
     # The wallet signs some of the transactions, so the scripts take turns.
     for record, (state, problem) in zip(unfinished, answers, strict=True):
         money = ""
         try:
             with records.locked(record):
-                if is_over(record, state) and not record.is_settled:
+                if is_over(record, state, now) and not record.is_settled:
                     async with asyncio.timeout(REVIEW_SECONDS):
                         money = await return_money(access, record, 0)
         except records.ScriptInUse:
@@ -213,14 +220,18 @@ def may_run_script(stored: StoredJob) -> bool:
     return stored.state == ELSEWHERE or bool(view and view.detached and view.detached.is_script)
 
 
+async def unknown_records(access: RequesterAccess) -> list[Record]:
+    """Rebuild from the chain the records of the wallet's scripts that hold money, but have none here."""
+    known = {each.name for each in records.all_records(lambda _: None)}
+    return await lost_records(access, open_wallet(create=False).key, known) if is_in_group(access) else []
+
+
 async def recover_record(access: RequesterAccess, number: int, project: Path) -> Record | None:
     """Rebuild the record of a job that runs a script and still has a purse, from the wallet and the chain.
 
     Nothing tells what was sent, so every file that exists in `project` counts as the user's edit.
     """
-    known = {each.name for each in records.all_records(lambda _: None)}
-    lost = await lost_records(access, open_wallet(create=False).key, known)
-    record = next((each for each in lost if each.job == number), None)
+    record = next((each for each in await unknown_records(access) if each.job == number), None)
     if record is not None:
         record.project = str(project)
         with records.new_record(record):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import version
@@ -11,16 +11,27 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess
 from noria.bindings.lost_branches import is_in_group
+from noria.bindings.market.views import read_floor_price
 from noria.bindings.members import is_member, read_members
 from noria.client.machines.asking import ASK_SECONDS, NAMES_SECONDS
 from noria.client.machines.choosing import listed_miners
 from noria.client.machines.directory import MachineDirectory
 from noria.client.machines.known import learn_names
 from noria.client.sponsors import seek_admission
-from noria.market.messages import MalformedWorkMessage, Native, NativeOffer, Scripts, native_digest
+from noria.market.messages import (
+    Grant,
+    Granted,
+    MalformedWorkMessage,
+    Native,
+    NativeOffer,
+    OnBehalf,
+    Scripts,
+    native_digest,
+)
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
 from noria.market.requester.errors import plain_text
+from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.market.requester.lifecycle.named_miners import hiring_terms
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.transport import requester_transport
@@ -37,6 +48,8 @@ SILENT: Final = "does not answer"
 TOO_OLD: Final = "runs a release without submitted scripts: its owner can update Noria"
 DOUBT_HOURS: Final = 24
 """A machine counts as off for so many further hours, so that a long record beats a short, perfect one."""
+CORES_MAX: Final = 512
+"""A member counts with at most so many cores. The sum sets the default purse, which a host could take."""
 
 
 class NoHost(OperationError):
@@ -60,8 +73,8 @@ class ChosenHost:
     ----------
     group_cores
         The cores of all members, where one that is off or old counts like the largest.
-    old_miners
-        The members that run native calls, but know no grants.
+    old_miners, new_miners
+        The members that have made an offer for native calls, and know no grants, or know them.
     """
 
     miner: Address
@@ -69,6 +82,7 @@ class ChosenHost:
     price: int
     group_cores: int
     old_miners: tuple[Address, ...]
+    new_miners: tuple[Address, ...]
 
 
 async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, needs: ScriptNeeds) -> ChosenHost:
@@ -87,6 +101,7 @@ async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, need
     asked = members if on is None else [await _named(access, key, on)]
     if not set(asked).issubset(members):
         raise NoHost(f"{machine_name(asked[0])} is no member of the group: see `noria status`")
+    max_price = PRICE_FACTOR * await read_floor_price(access)
     async with await requester_transport(access) as transport:
 
         async def ask(miner: Address) -> NativeOffer | str:
@@ -98,13 +113,14 @@ async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, need
 
         answers, terms, _ = await asyncio.gather(
             asyncio.gather(*map(ask, members)),
-            asyncio.gather(*(hiring_terms(access, miner, None, ()) for miner in members)),
+            asyncio.gather(*(hiring_terms(access, miner, max_price, ()) for miner in members)),
             learn_names(access, key),
         )
     by_member = dict(zip(members, terms, strict=True))
     offers = dict(zip(members, answers, strict=True))
     old = tuple(miner for miner in members if offers[miner] == TOO_OLD)
-    sizes = [each.cores for each in answers if isinstance(each, NativeOffer)]
+    new = tuple(miner for miner in members if isinstance(offers[miner], NativeOffer))
+    sizes = [min(each.cores, CORES_MAX) for each in answers if isinstance(each, NativeOffer)]
     cores = sum(sizes) + max(sizes, default=0) * (len(old) + answers.count(SILENT))
     willing = []
     problems = {}
@@ -118,10 +134,25 @@ async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, need
         elif lack := lack_of(offer, needs):
             problems[miner] = lack
         elif offer.scripts is not None:
-            willing.append(ChosenHost(miner, offer.scripts, own.price, cores, old))
+            willing.append(ChosenHost(miner, offer.scripts, own.price, cores, old, new))
     if not willing:
         raise NoHost(_refusal(problems))
     return max(willing, key=lambda host: steadiness(host.scripts))
+
+
+async def show_grant(access: ChainAccess, grant: Grant, miners: Sequence[Address]) -> None:
+    """Tell miners whose script an account is. They would take it for a member if its host hid the grant."""
+
+    async def show(transport: Transport, miner: Address) -> None:
+        connection = Connection(transport, work_protocol(access.genesis_root).name)
+        with suppress(TimeoutError, NotReachable, MinerRefused, MalformedWorkMessage):
+            async with asyncio.timeout(ASK_SECONDS):
+                if (contact := await access.contact(miner)) is not None:
+                    await connection.connect(contact)
+                    await connection.ask(OnBehalf(grant), Granted, timeout_seconds=ASK_SECONDS)
+
+    async with await requester_transport(access) as transport:
+        await asyncio.gather(*(show(transport, miner) for miner in miners))
 
 
 def steadiness(scripts: Scripts) -> tuple[float, int]:

@@ -40,6 +40,9 @@ NO_RESUME: Final = (
     "the code seems to have no resume=: if its machine restarts, the script starts again from the top, and "
     'repeats and pays all its calls. Give its executors a folder, such as resume="sweep"'
 )
+NO_LEAVING: Final = (
+    "a submitted script's calls end with it, so an executor's leave() fails there: read the results"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +113,8 @@ def read_project(base: Path, argv: Sequence[str], files: Sequence[str], packages
     warnings = [line.removeprefix("warning: ") for line in [*chosen.lines, command.warning] if _warns(line)]
     if not any(map(RESUMES.search, [*code.values(), *chosen.files.values(), *map(os.fsencode, argv)])):
         warnings.append(NO_RESUME)
+    if any(b"detach" in text and b".leave(" in text for text in code.values()):
+        warnings.append(NO_LEAVING)
     return Project(
         base=base,
         source=_with_modules(source, modules),

@@ -106,6 +106,13 @@ def record_of(stored: StoredJob) -> Record | None:
     return record
 
 
+def readable_record_of(stored: StoredJob) -> Record | None:
+    """Like `record_of`, but a damaged record hides only the script, and not its job."""
+    with suppress(OperationError):
+        return record_of(stored)
+    return None
+
+
 def find_record(number: int | None) -> Record | None:
     """Return the record of the job with this number, or of the latest job, if that runs a script."""
     if journal_path().exists():
@@ -158,5 +165,5 @@ def job_words(record: Record) -> str:
 
 
 def command_for(verb: str, record: Record) -> str:
-    """Spell a command about a script. Without a number, the commands take the latest job."""
-    return f"`noria job {verb}`" if record.job is None else f"`noria job {verb} {record.job}`"
+    """Spell a command about a script. Without a number, only ``list`` cannot take another job for it."""
+    return "`noria job list`" if record.job is None else f"`noria job {verb} {record.job}`"

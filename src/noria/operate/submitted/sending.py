@@ -7,7 +7,7 @@ import math
 import shlex
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -34,7 +34,7 @@ from noria.native.driver.terms import Record
 from noria.operate.network.group.allowances import allowance_left
 from noria.operate.submitted import records
 from noria.operate.submitted.collecting import save_sent
-from noria.operate.submitted.hosts import ChosenHost, ScriptNeeds, choose_host
+from noria.operate.submitted.hosts import ChosenHost, ScriptNeeds, choose_host, show_grant
 from noria.operate.submitted.link import PAUSE_SECONDS, HostSilent, link_to
 from noria.operate.submitted.order import DriverExecutor
 from noria.operate.submitted.project import Project
@@ -132,7 +132,7 @@ class Submission:
                     records.forget_record(record)
                     self.record = None
             await _await_job(access, record)
-            await self._admit(access, wallet.key, record, host.old_miners)
+            await self._admit(access, wallet.key, record, host)
             await fill_purse(access, wallet.key, record, records.save_record)
             await self._await_host(access, record)
         return record
@@ -255,17 +255,21 @@ class Submission:
                 return
 
     async def _admit(
-        self, access: RequesterAccess, wallet: PrivateKey, record: Record, old: Sequence[Address]
+        self, access: RequesterAccess, wallet: PrivateKey, record: Record, host: ChosenHost
     ) -> None:
         """Let the miners that know no grants serve the script, or name them."""
-        if not old:
+        if not host.old_miners:
             return
-        names = ", ".join(map(machine_name, old))
+        await show_grant(access, record.grant, host.new_miners)
+        names = ", ".join(map(machine_name, host.old_miners))
         key = driver_key(wallet, record.genesis, record.session)
         if reason := await admit_for_old(access, key, record.grant):
             self._warn(f"the script cannot use {names}, whose Noria is older, because {reason}")
         else:
-            self._note(f"on {names}, whose Noria is older, the script has a turn of its own, not yours")
+            self._note(
+                f"{names} has an older Noria, so the script's account becomes a member until its end. It has "
+                "a turn of its own there, and its machine could use it at the members that are off now"
+            )
 
     async def _await_host(self, access: RequesterAccess, record: Record) -> None:
         """Wait until the host's own node shows the job and the purse, and so needs nothing more from here."""

@@ -29,6 +29,7 @@ LOG_BYTES_MAX: Final = 256 << 20
 LOG_SECONDS_MAX: Final = 1800.0
 """These two bound one reading of a log, which a hostile host could otherwise prolong for ever."""
 PIECE_BYTES: Final = 1 << 20
+SETTLE: Final = "`noria job list` returns any money that is left"
 
 
 class LogTooLong(HostFailed):
@@ -39,7 +40,7 @@ def state_words(record: Record, state: ScriptState | None) -> str:
     """Say what a script does, as the host tells it. None means that the host does not have it."""
     if state is None:
         if record.lacks_purse:
-            return "was not submitted, because `noria job submit` did not finish"
+            return "is not submitted: `noria job submit` is still sending it, or has failed"
         return "is not there: its machine has deleted or lost it"
     words = _phase_words(record, state)
     if state.starts > 1:
@@ -54,11 +55,9 @@ def _phase_words(record: Record, state: ScriptState) -> str:
         return f"has ended{code}" + (reason and f": {reason}")
     if record.is_cancelled:
         return "was cancelled, and is being stopped"
-    if not state.is_funded:
-        return "waits, because its machine does not see its money on the chain"
     if state.phase == "stored":
-        return "is not running yet" + (reason and f": {reason}")
-    return "is running"
+        return "waits to start" + (reason and f": {reason}")
+    return "is running" if state.is_funded else "runs, but its machine does not see its money on the chain"
 
 
 def has_failed(state: ScriptState) -> bool:
@@ -81,6 +80,7 @@ def script_values(record: Record, state: ScriptState | None, problem: str = "") 
         "host": checksum_address(host),
         "host_name": machine_name(host),
         "phase": known.phase if known else "unknown" if problem else "missing",
+        "state": _state_name(record, known),
         "exit_code": known.exit_code if known else None,
         "starts": known.starts if known else None,
         "words": words,
@@ -93,9 +93,18 @@ def script_values(record: Record, state: ScriptState | None, problem: str = "") 
     }
 
 
+def _state_name(record: Record, state: ScriptState | None) -> str:
+    """Return the word that lists show in place of the job's state."""
+    if record.is_cancelled:
+        return "cancelled"
+    if state is not None and state.phase == "ended":
+        return "failed" if has_failed(state) else "finished"
+    return "failed" if record.lacks_purse and record.is_settled else "submitted"
+
+
 def _advice(record: Record, state: ScriptState | None) -> str:
     if record.is_collected or record.lacks_purse:
-        return "" if record.is_settled else "`noria job list` returns the rest of its money"
+        return "" if record.is_settled else SETTLE
     if record.is_cancelled or (state is not None and state.phase == "ended"):
         days = KEPT_SECONDS // 86_400
         return f"{command_for('collect', record)} fetches its files, which stay {days} days after its end"

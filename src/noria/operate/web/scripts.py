@@ -14,7 +14,7 @@ from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
 from noria.native.driver.terms import LOG, Record
 from noria.operate.submitted.link import link_to
-from noria.operate.submitted.records import folder_of, record_of
+from noria.operate.submitted.records import folder_of, readable_record_of
 from noria.operate.submitted.watching import LogText, log_pieces, script_values
 from noria.operate.web.upstream import Upstream
 from noria.primitives.errors import OperationError
@@ -42,7 +42,7 @@ _SIGHTINGS: Final[dict[str, _Sighting]] = {}
 
 def known_script(stored: StoredJob) -> dict[str, Any] | None:
     """Return the values of a job's script without asking its host, or None for another job."""
-    if (record := _record_of(stored)) is None:
+    if (record := readable_record_of(stored)) is None:
         return None
     seen = _SIGHTINGS.get(record.name) or _Sighting()
     return script_values(record, seen.state, seen.problem)
@@ -50,7 +50,7 @@ def known_script(stored: StoredJob) -> dict[str, Any] | None:
 
 async def refresh_script(upstream: Upstream, stored: StoredJob) -> list[str] | None:
     """Ask a script's host if that is due, and return the log's latest lines. Return None for another job."""
-    if (record := _record_of(stored)) is None:
+    if (record := readable_record_of(stored)) is None:
         return None
     seen = _SIGHTINGS.setdefault(record.name, _Sighting())
     async with seen.asking:
@@ -84,10 +84,3 @@ async def _ask(upstream: Upstream, record: Record, seen: _Sighting) -> None:
     except (OperationError, ChainAccessError) as error:
         problem = problem and str(error)
     seen.problem = problem
-
-
-def _record_of(stored: StoredJob) -> Record | None:
-    """Let a damaged record hide only the script, and not its job."""
-    with suppress(OperationError):
-        return record_of(stored)
-    return None

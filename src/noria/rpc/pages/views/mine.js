@@ -30,6 +30,7 @@ const TONES = {
   running: "good",
   lingering: "good",
   detached: "good",
+  submitted: "good",
   ready: "good",
   left: "warn",
   silent: "warn",
@@ -44,6 +45,9 @@ const created = (job) => Date.parse(job.created) / 1000;
 const isOver = (job) => ["closed", "failed", "deleted", "lingering", "adopted"].includes(job.state);
 const failedCount = (job) =>
   job.done_but_failed ? badge(count(job.done_but_failed), "bad") : (job.done_but_failed ?? "unknown");
+
+// A script's job has one unit, the script itself, of which the journal has no news.
+const ofUnits = (part) => async (job) => !job.script && part(job);
 
 const fromJournal = (load) => async () => {
   if ((await read("noria_server")).kind === "web") return load();
@@ -60,7 +64,7 @@ export function myJob(id) {
   return {
     title: "My job",
     subject,
-    parts: [reasons, progress, latestLines, failures, timeline, checks, miners, details, part],
+    parts: [reasons, progress, latestLines, failures, timeline, checks, ofUnits(miners), details, ofUnits(part)],
     close,
   };
 }
@@ -88,9 +92,9 @@ function jobTable(page, isElsewhere) {
         ["Title", (job) => untrusted(job.title), "prose"],
         [
           "State",
-          (job) => [state(job), " ", tier(job), job.script && badge("submitted script"), isElsewhere(job) && badge("on another chain")],
+          (job) => [state(job.script ?? job), " ", tier(job), isElsewhere(job) && badge("on another chain")],
         ],
-        ["Units done", (job) => `${count(job.done)} of ${count(job.units)}`, "number"],
+        ["Units done", (job) => (job.script ? "a script" : `${count(job.done)} of ${count(job.units)}`), "number"],
         ["Failed", failedCount, "number"],
         ["Spent", (job) => amount(job.spent_wei), "number"],
         ["Budget", (job) => amount(job.budget_wei), "number"],
@@ -112,7 +116,8 @@ async function reasons(job) {
   if (job.state === "running" && BigInt(job.expected_wei ?? 0) > BigInt(job.budget_wei)) {
     messages.push("The expected cost exceeds the budget, so the job may stop early.");
   }
-  return notice(job.state === "failed" ? "bad" : messages.length ? "warn" : "good", untrusted(found.summary), messages);
+  const tone = (job.script ?? job).state === "failed" ? "bad" : messages.length ? "warn" : "good";
+  return notice(tone, untrusted(found.summary), messages);
 }
 
 async function progress(job) {
@@ -120,7 +125,7 @@ async function progress(job) {
     return figures(
       ["Runs on", untrusted(job.script.host_name), "which can take the purse and falsify results"],
       ["Purse", amount(job.script.purse_wei), [amount(job.script.returned_wei), " have returned"]],
-      ["Own core", amount(job.spent_wei), ["of at most ", amount(job.budget_wei)]],
+      ["Own core", amount(job.spent_wei), ["of at most ", amount(job.budget_wei), ", charged at its end"]],
     );
   }
   const remarks = [
