@@ -17,7 +17,7 @@ from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
 from noria.native.driver.terms import Record
 from noria.operate.submitted import collecting, records, watching
-from noria.operate.submitted.collecting import Collected, collect_files, save_sent
+from noria.operate.submitted.collecting import CollectedFiles, collect_files, save_sent
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink
 from noria.operate.submitted.project import read_project
 from noria.primitives.errors import OperationError
@@ -75,8 +75,8 @@ class Script:
             return ScriptFile(name, is_deleted=True)
         return ScriptFile(name, len(data), blake3(blob_id(data) if data else b""))
 
-    def collect(self) -> Collected:
-        found = Collected(None, records.folder_of(self.record.name) / "aside")
+    def collect(self) -> CollectedFiles:
+        found = CollectedFiles(None, records.folder_of(self.record.name) / "aside")
         with records.locked(self.record):
             asyncio.run(collect_files(cast("ScriptLink", self), self.record, found))
         return found
@@ -93,7 +93,7 @@ def script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Script:
     return Script(tmp_path / "project")
 
 
-def backups(found: Collected) -> set[bytes]:
+def backups(found: CollectedFiles) -> set[bytes]:
     assert found.backups is not None
     return {path.read_bytes() for path in (found.backups / ".kept").iterdir()}
 
@@ -235,3 +235,13 @@ def test_a_host_that_drips_is_given_up(script: Script, monkeypatch: pytest.Monke
 def test_two_commands_do_not_work_on_one_script(script: Script) -> None:
     with records.locked(script.record), pytest.raises(records.ScriptInUse):
         script.collect()
+
+
+def test_a_removed_hidden_file_does_not_stay_beside_newer_ones(script: Script) -> None:
+    script.now = ScriptState(script.record.name, "running")
+    script.changes = {".state/rows": b"old", ".state/rows-wal": b"log"}
+    aside = script.collect().aside_folder
+    assert (aside / ".state/rows-wal").exists()
+    script.changes = {".state/rows": b"new"}
+    script.collect()
+    assert {path.name: path.read_bytes() for path in aside.glob(".state/*")} == {"rows": b"new"}

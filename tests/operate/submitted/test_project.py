@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.operate.submitted.project import NO_RESUME, Project, read_project
+from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, Project, read_project
 from noria.operate.submitted.sending import ScriptOptions
 from noria.primitives.errors import BadArgument
 
@@ -104,3 +104,8 @@ def test_a_command_needs_its_program_on_the_host(tmp_path: Path) -> None:
 def test_a_wrong_option_is_named(budget: str | None, time_limit: str, memory: str, flag: str) -> None:
     with pytest.raises(BadArgument, match=flag):
         ScriptOptions.parse(None, budget, time_limit, memory)
+
+
+def test_a_script_that_leaves_its_calls_is_warned(tmp_path: Path) -> None:
+    code = "from noria import NativeExecutor\nNativeExecutor(resume='sweep', detach='1d').leave()\n"
+    assert project(tmp_path, {"main.py": code}).warnings == [NO_LEAVING]

@@ -21,7 +21,7 @@ from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
 from noria.native.driver.terms import Record
 from noria.operate.submitted import ending, records, watching
-from noria.operate.submitted.collecting import Collected
+from noria.operate.submitted.collecting import CollectedFiles
 from noria.operate.submitted.link import link_to
 from noria.operate.submitted.project import some_names
 from noria.primitives.errors import BadArgument, OperationError
@@ -184,7 +184,7 @@ async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
     return CliOutput("\n".join(lines), values, failure=done.failure or _failure(record, found))
 
 
-def _failure(record: Record, found: Collected) -> OperationError | None:
+def _failure(record: Record, found: CollectedFiles) -> OperationError | None:
     """Let a shell script notice that the files are not those of a successful run."""
     state = found.state
     if state is None:
@@ -196,7 +196,7 @@ def _failure(record: Record, found: Collected) -> OperationError | None:
     return None
 
 
-def _file_lines(record: Record, found: Collected) -> Iterator[str]:
+def _file_lines(record: Record, found: CollectedFiles) -> Iterator[str]:
     groups = [
         (found.written, f"written to {record.project}"),
         (list(found.beside.values()), "saved under another name, because you have edited yours since"),

@@ -123,7 +123,7 @@ async def fill_purse(access: AccountAccess, wallet: PrivateKey, record: Record, 
     if not await _was_used(access, account):
         raise PurseError(
             "another transaction of the wallet has replaced the transfer of the purse, so the money is still "
-            f"in the wallet: run `noria job cancel {record.name}`, and submit the script again"
+            "in the wallet: cancel the job, and submit the script again"
         )
 
 

@@ -75,7 +75,7 @@ class Ledger(msgspec.Struct):
 
 
 @dataclass(slots=True)
-class Collected:
+class CollectedFiles:
     """What one collection has done, by the files' names.
 
     Attributes
@@ -116,7 +116,7 @@ def save_sent(record: Record, folder: Folder) -> None:
     save_file(record, SENT_FILE, msgspec.json.encode(Ledger(sent)))
 
 
-async def collect_files(link: ScriptLink, record: Record, found: Collected) -> None:
+async def collect_files(link: ScriptLink, record: Record, found: CollectedFiles) -> None:
     """Fetch what a script has changed so far. After its end, also save its log, and free the host's folder.
 
     The caller holds the record's lock. `found` gets what has been done, also if this then fails.
@@ -152,9 +152,9 @@ async def collect_files(link: ScriptLink, record: Record, found: Collected) -> N
             await link.ask("delete")
 
 
-async def _fetch_all(link: ScriptLink, record: Record, found: Collected) -> None:
+async def _fetch_all(link: ScriptLink, record: Record, found: CollectedFiles) -> None:
     ledger = _load_ledger(record)
-    delivery = _Delivery(record, ledger, found)
+    delivery = _ProjectWriter(record, ledger, found)
     there = await _host_files(link, ledger, found)
     wanted = {name: version for name, version in there.items() if version.digest != ledger.shared(name)}
     gone = sorted(name for name in {*ledger.sent, *ledger.collected} - there.keys() if ledger.shared(name))
@@ -189,7 +189,7 @@ def _load_ledger(record: Record) -> Ledger:
         raise OperationError(f"{path} is damaged ({error}): delete it, and collect again") from error
 
 
-async def _host_files(link: ScriptLink, ledger: Ledger, found: Collected) -> dict[str, FileVersion]:
+async def _host_files(link: ScriptLink, ledger: Ledger, found: CollectedFiles) -> dict[str, FileVersion]:
     """Return all files of the host's copy. It lists only those that differ from the sent ones."""
     listed: list[ScriptFile] = []
     end = time.monotonic() + LIST_SECONDS
@@ -257,7 +257,7 @@ async def _download(link: ScriptLink, name: str, version: FileVersion, path: Pat
     return is_continued and await _download(link, name, version, path)
 
 
-async def _save_log(link: ScriptLink, path: Path, found: Collected) -> None:
+async def _save_log(link: ScriptLink, path: Path, found: CollectedFiles) -> None:
     with atomic_file(path, sync="folder", mode=PRIVATE) as file:
         try:
             async for piece in log_pieces(link):
@@ -266,10 +266,10 @@ async def _save_log(link: ScriptLink, path: Path, found: Collected) -> None:
             found.omitted.append(str(error))
 
 
-class _Delivery:
+class _ProjectWriter:
     """Decides where each downloaded file goes, and keeps the ledger. Its methods raise `OSError`."""
 
-    def __init__(self, record: Record, ledger: Ledger, found: Collected) -> None:
+    def __init__(self, record: Record, ledger: Ledger, found: CollectedFiles) -> None:
         base = Path(record.project)
         if not base.is_dir():
             raise OperationError(

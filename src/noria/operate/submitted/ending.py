@@ -20,7 +20,7 @@ from noria.market.requester.journal import DETACHED, JournalError, StoredJob
 from noria.native.driver.purse import PurseError, Settled, lost_records, settle
 from noria.native.driver.terms import KEPT_SECONDS, STOP_SECONDS, Record
 from noria.operate.submitted import records
-from noria.operate.submitted.collecting import ASIDE, Collected, collect_files, save_sent
+from noria.operate.submitted.collecting import ASIDE, CollectedFiles, collect_files, save_sent
 from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to
 from noria.operate.submitted.watching import read_script
 from noria.primitives.amounts import short_amount
@@ -52,7 +52,7 @@ class Reviewed:
 class CollectedScript:
     """The files of one collection, the words about the money, the host's `problem`, and any failure."""
 
-    files: Collected
+    files: CollectedFiles
     money: str = ""
     problem: str = ""
     failure: OperationError | None = None
@@ -121,7 +121,7 @@ async def collect_script(access: RequesterAccess, record: Record, *, waits: bool
 
     The money returns even if the files cannot, because it needs no host.
     """
-    found = Collected(None, records.folder_of(record.name) / ASIDE)
+    found = CollectedFiles(None, records.folder_of(record.name) / ASIDE)
     problem = money = ""
     failure = None
     async with link_to(access, record) as link:
