@@ -19,8 +19,8 @@ pytestmark = pytest.mark.long
 SHORT = Weekend(steps=(24, 12), cores=(1, 2, 2), hour=20, call_hours=(0.5, 1.5))
 
 
-def test_a_short_weekend_with_a_purse_for_twice_the_running_calls_limits():
-    check(play, replace(SHORT, budget=360 * NOR))
+def test_a_short_weekend_with_a_purse_of_three_times_the_work():
+    check(play, replace(SHORT, budget=20 * NOR))
 
 
 @pytest.mark.soak

@@ -3,12 +3,12 @@
 Real are the contracts and their gas; `Submission` with its choice of a host, its grant and its purse; the
 miners as a node starts them, with their journals, grants, stored orders and the drivers' supervisor; `enter`,
 which closes the last start's jobs; the script's executors with their scheduler, top-ups and ``resume``; and
-the collection of the files with `settle`. All time-outs have their real values.
+the collection of the files with `settle`.
 
 These things are not real:
 
-- The weekend is compressed. Its hour has `Weekend.hour` seconds, for calls and absences alike. So no absence
-  here outlasts a call's time limit of one true hour, unless that field is large.
+- The weekend is compressed. Its hour has `Weekend.hour` seconds, for calls, their time limit and absences
+  alike. Noria's other time-outs keep their values, so those of over ten minutes never run out.
 - Jails only let time pass. The script is a function here, and the wrapper is only its call of `enter`.
 - Consensus is the kernel's model. Finality pauses when a machine leaves, but no branch is lost.
 - The script reads the chain from a node, not as a light client. It reaches its peers without the relay.
@@ -44,6 +44,8 @@ SECOND_WEI = FUEL_PER_CORE_SECOND * PRICE
 WALLET_WEI = 200_000 * NOR
 HOURS = 64
 """From Friday at 17:00 to Monday at 9:00."""
+LIMIT_HOURS = 2
+"""A call's time limit, which most absences outlast."""
 LEAVE_SECONDS = 30
 RELEASE_SECONDS = 30
 """A start has had the refunds of the last one's jobs after this time."""
@@ -80,7 +82,9 @@ class Story:
         self.worked = 0
         self.starts = 0
         self.absences = 0
+        self.stale_runs = 0
         self.ended_at: float | None = None
+        self._wakes_at: dict[str, float] = {}
 
     # ------------------------------------------------------------ the script
 
@@ -93,7 +97,8 @@ class Story:
         self.ended_at = now()
 
     def _step(self, project: Path, name: str, numbers: range) -> list[bytes]:
-        with NativeExecutor(memory="512 MiB", resume=project / name, output=project / "out") as executor:
+        limits = {"memory": "512 MiB", "time_limit": LIMIT_HOURS * self.weekend.hour}
+        with NativeExecutor(resume=project / name, output=project / "out", **limits) as executor:
             futures = {
                 executor.submit_command(["compute", calls.argument(number, self.seconds[number])]): number
                 for number in numbers
@@ -106,10 +111,15 @@ class Story:
 
     def _note_run(self, number: int, run: Run) -> None:
         def note_end(_: Run) -> None:
+            self.world.require(run.cancelled() or not is_saved, "no saved call runs again", number)
             self.worked += 0 if run.cancelled() else self.seconds[number]
 
         say("call", number, "begins")
-        self.world.require(number not in self.saved, "no saved call runs again", number)
+        is_saved = number in self.saved
+        # A machine that wakes cannot know yet that its waiting call has moved. The script must then stop it.
+        is_waking = abs(now() - self._wakes_at.get(current().computer.name, -1)) < 1
+        self.world.require(is_waking or not is_saved, "no saved call runs again", number)
+        self.stale_runs += is_saved
         self.runs[number] += 1
         self.users.add(current().computer.name)
         run.add_done_callback(note_end)
@@ -122,6 +132,7 @@ class Story:
         if how == "sleep":
             self.world.network.cut(member.computer, seconds)
             member.process.stall(seconds)
+            self._wakes_at[member.computer.name] = now() + seconds
         elif how == "power cut":
             member.process.kill()
         else:
@@ -179,8 +190,9 @@ class Story:
         await self._collect()
         await self._audit(self.ended_at - friday)
         say(
-            f"{len(self.saved)} calls in {self.runs.total()} runs, {self.absences} absences, left after "
-            f"{left_at - friday:.0f} s, ended after {(self.ended_at - friday) / self.weekend.hour:.1f} hours"
+            f"{len(self.saved)} calls in {self.runs.total()} runs, of which {self.stale_runs} were stale; "
+            f"{self.absences} absences, left after {left_at - friday:.0f} s, "
+            f"ended after {(self.ended_at - friday) / self.weekend.hour:.1f} hours"
         )
 
     async def _collect(self) -> None:
