@@ -31,7 +31,7 @@ SAMPLES = {
     "AMOUNT": ("2", "gwei", "2gwei"),
 }
 SAMPLES_WITHIN_LIMITS = {"--keep-blocks": ("20", "days", "480h"), "--block-every": ("500", "ms", "0.5s")}
-READ_BY_THE_LIBRARY = {"--memory", "--gpu-memory", "--time-limit"}
+READ_BY_THE_LIBRARY = {"--detach", "--memory", "--gpu-memory", "--time-limit"}
 
 
 def parsed(path, *words):

@@ -2,6 +2,8 @@
 
 import hashlib
 import shutil
+import signal
+import time
 from pathlib import Path
 
 import pytest
@@ -261,3 +263,25 @@ def test_scripts_follow_each_other_and_a_lost_record_loses_nothing(laptop: Lapto
     assert ".noria-home/kept" in collected
     assert [file.name for file in Path("out").rglob("made")] == ["made"]
     laptop.assert_only_work_and_fees_are_spent()
+
+
+@pytest.mark.soak
+def test_an_interrupted_submit_leaves_no_money_behind(laptop: Laptop) -> None:
+    laptop.output("collect", laptop.submit("true"), "--wait")
+    for seconds, number in (0, signal.SIGINT), (1, signal.SIGKILL), (2, signal.SIGINT), (4, signal.SIGINT):
+        submitting = laptop.start("submit", "--time-limit", "1h", "--memory", "512MiB", "sleep", 3000)
+        line_with(submitting, "you trust")
+        time.sleep(seconds)
+        submitting.send_signal(number)
+        last_words = submitting.communicate(timeout=WAIT_SECONDS)[0]
+        print(seconds, last_words)
+        assert "Traceback" not in last_words
+        if "nothing was submitted" not in last_words:
+            print(laptop.run("cancel"))
+
+        def is_settled() -> bool:
+            laptop.output("list")
+            return all(record.is_settled for record in laptop.records())
+
+        wait_for("the refunds", is_settled, WAIT_SECONDS, pause=3)
+        laptop.assert_only_work_and_fees_are_spent()

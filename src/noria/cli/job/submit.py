@@ -44,11 +44,11 @@ async def submit(
         typer.Option(
             metavar="AMOUNT",
             help="The purse: all that the script's jobs can spend, and all that the member could take.",
-            show_default="twice the group's cores for the time limit, at most half of what you have",
+            show_default="twice the group's cores for the time limit, at most half of your allowance",
         ),
     ] = None,
     time_limit: Annotated[
-        str, typer.Option(metavar="TIME", help="The script gets Ctrl-C after this time; at most 14 days.")
+        str, typer.Option(metavar="DURATION", help="The script gets Ctrl-C after this time; at most 14 days.")
     ] = "3d",
     memory: Annotated[
         str, typer.Option(metavar="SIZE", help="Memory of the script itself, without its calls.")

@@ -77,7 +77,7 @@ class NativeOptions:
             metavar="N",
             min=0,
             max=NATIVE_SCRIPTS_MAX,
-            help="Run up to this many scripts of `noria job submit`, also outside --hours.",
+            help="Run up to this many scripts of `noria job submit`, also while the machine rests.",
             show_default="0",
         ),
     ] = None

@@ -96,6 +96,8 @@ def record_of(stored: StoredJob) -> Record | None:
 
     The session key identifies the job, because its number repeats on other chains and branches.
     """
+    if not folder_of("").exists():
+        return None
     if stored.session_key:
         record = load_record(driver_name(PrivateKey(stored.session_key).address))
     else:
