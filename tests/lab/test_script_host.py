@@ -224,7 +224,7 @@ def gas_fees(machine: Machine, accounts: list[bytes]) -> int:
 
 def account_key(owner: Owner):
     [record] = owner.laptop.home.rglob(terms.RECORD_FILE)
-    record = msgspec.json.decode(record.read_bytes(), type=terms.Record)
+    record = msgspec.json.decode(record.read_bytes(), type=terms.ScriptRecord)
     return driver_key(owner.key, record.genesis, record.session)
 
 

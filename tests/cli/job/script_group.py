@@ -11,7 +11,7 @@ import msgspec
 
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.client.providers.network_access import open_access
-from noria.native.driver.terms import Record
+from noria.native.driver.terms import ScriptRecord
 from noria.operate.network.group.folder import load_member
 from tests.cli.command import NORIA, noria, rpc
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, Computer, line_with
@@ -94,9 +94,9 @@ class Laptop:
         assert "You can leave" in output
         return int(output.split()[1])
 
-    def records(self) -> list[Record]:
+    def records(self) -> list[ScriptRecord]:
         files = self.computer.home.glob("noria/submitted/*/record.json")
-        return [msgspec.json.decode(file.read_bytes(), type=Record) for file in files]
+        return [msgspec.json.decode(file.read_bytes(), type=ScriptRecord) for file in files]
 
     def _ask(self, method: str, *params: object):
         return rpc(load_member(self.host.folder).url, method, *params)

@@ -12,7 +12,7 @@ from noria.bindings.sending import TransactionSender
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import JOB_MARKET
 from noria.native.driver.account import driver_key, make_grant
-from noria.native.driver.terms import OUTER_GRACE_SECONDS, Record
+from noria.native.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
@@ -120,7 +120,7 @@ class Submitted:
         self.key = driver_key(wallet, genesis, self.session)
         until = int(chain.now()) + DAY
         self.grant = make_grant(wallet, genesis, HOST.address, self.session, chain.market.block, until)
-        record = Record(
+        record = ScriptRecord(
             genesis=genesis,
             host=HOST.address,
             session=self.session,
@@ -131,10 +131,10 @@ class Submitted:
         self.saved = msgspec.json.encode(record)
 
     @property
-    def record(self) -> Record:
-        return msgspec.json.decode(self.saved, type=Record)
+    def record(self) -> ScriptRecord:
+        return msgspec.json.decode(self.saved, type=ScriptRecord)
 
-    def save(self, record: Record) -> None:
+    def save(self, record: ScriptRecord) -> None:
         self.chain.step()
         self.saved = msgspec.json.encode(record)
         self.chain.step()

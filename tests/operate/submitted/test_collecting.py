@@ -15,7 +15,7 @@ import pytest
 from noria.client.files.delivery import writer
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
-from noria.native.driver.terms import Record
+from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import collecting, records, watching
 from noria.operate.submitted.collecting import CollectedFiles, collect_files, save_sent
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink
@@ -41,7 +41,7 @@ class Script:
             (base / name).write_bytes(data)
         session = PrivateKey.generate().address
         grant = make_grant(PrivateKey.generate(), bytes(32), bytes(20), session, 0, 0)
-        self.record = Record(
+        self.record = ScriptRecord(
             genesis=bytes(32),
             host=bytes(20),
             session=session,

@@ -252,10 +252,10 @@ class Group:
         self.variables.give_home(process, self.laptop.computer.folder / "home")
         return await process.run(run())
 
-    async def submit(self, budget: int | None, time_limit: str) -> terms.Record:
+    async def submit(self, budget: int | None, time_limit: str) -> terms.ScriptRecord:
         """Act as ``noria job submit``."""
 
-        async def submit(access: ChainView) -> terms.Record:
+        async def submit(access: ChainView) -> terms.ScriptRecord:
             import_wallet(WALLET.key)
             self.project.mkdir()
             (self.project / "sweep.py").write_text("# It stands for the function `script`.\n")
@@ -265,7 +265,7 @@ class Group:
 
         return await self._command("submit", submit)
 
-    async def collect(self, record: terms.Record) -> CollectedScript:
+    async def collect(self, record: terms.ScriptRecord) -> CollectedScript:
         """Act as ``noria job collect``."""
         return await self._command("collect", lambda access: collect_script(access, record, waits=False))
 

@@ -19,7 +19,7 @@ from noria.client.resume.folder import NAME as RESUME_NAME
 from noria.client.wallet import wallet_address
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
-from noria.native.driver.terms import Record
+from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import ending, records, watching
 from noria.operate.submitted.collecting import CollectedFiles
 from noria.operate.submitted.link import link_to
@@ -29,7 +29,7 @@ from noria.primitives.formatting import count_of
 from noria.primitives.times import format_time
 
 
-def farewell(record: Record, state: ScriptState | None, prepaid: int) -> CliOutput:
+def farewell(record: ScriptRecord, state: ScriptState | None, prepaid: int) -> CliOutput:
     """Tell the user that a script no longer needs this machine."""
     script = watching.script_values(record, state)
     job = record.job
@@ -102,7 +102,7 @@ async def script_of(stored: StoredJob, node: str | None) -> dict[str, Any]:
     return {"script": watching.script_values(record, state, problem), "detached": ""}
 
 
-def logs(record: Record, node: str | None, *, follows: bool, as_json: bool) -> None:
+def logs(record: ScriptRecord, node: str | None, *, follows: bool, as_json: bool) -> None:
     """Print a script's output."""
 
     def write(text: str) -> None:
@@ -184,7 +184,7 @@ async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
     return CliOutput("\n".join(lines), values, failure=done.failure or _failure(record, found))
 
 
-def _failure(record: Record, found: CollectedFiles) -> OperationError | None:
+def _failure(record: ScriptRecord, found: CollectedFiles) -> OperationError | None:
     """Let a shell script notice that the files are not those of a successful run."""
     state = found.state
     if state is None:
@@ -196,7 +196,7 @@ def _failure(record: Record, found: CollectedFiles) -> OperationError | None:
     return None
 
 
-def _file_lines(record: Record, found: CollectedFiles) -> Iterator[str]:
+def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
     groups = [
         (found.written, f"written to {record.project}"),
         (list(found.beside.values()), "saved under another name, because you have edited yours since"),

@@ -35,7 +35,7 @@ from noria.market.requester.lifecycle.ending import end_job
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.limits import SECONDS as CALL_SECONDS
 from noria.native.driver.account import driver_key, make_grant
-from noria.native.driver.terms import OUTER_GRACE_SECONDS, Record, driver_name
+from noria.native.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord, driver_name
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
@@ -53,7 +53,7 @@ ENDINGS_MAX: Final = 16
 RECOVERED_MAX: Final = 2_000
 """How many of a wallet's ended jobs are examined for a forgotten purse."""
 
-Save: TypeAlias = Callable[[Record], None]
+Save: TypeAlias = Callable[[ScriptRecord], None]
 """Writes a record durably, or raises an error."""
 
 
@@ -102,7 +102,7 @@ async def default_purse(
     return min(wanted, (await access.balance(wallet.address) + obtainable) // 2)
 
 
-async def fill_purse(access: AccountAccess, wallet: PrivateKey, record: Record, save: Save) -> None:
+async def fill_purse(access: AccountAccess, wallet: PrivateKey, record: ScriptRecord, save: Save) -> None:
     """Move the budget from the wallet to the driver's account, at most once, and wait for its block.
 
     Raises
@@ -128,7 +128,7 @@ async def fill_purse(access: AccountAccess, wallet: PrivateKey, record: Record, 
 
 
 async def settle(
-    access: AccountAccess, wallet: PrivateKey, record: Record, save: Save, *, wait_seconds: float = 0
+    access: AccountAccess, wallet: PrivateKey, record: ScriptRecord, save: Save, *, wait_seconds: float = 0
 ) -> Settled:
     """End a driver's jobs, and move what is left to the wallet. It needs neither the host nor membership.
 
@@ -154,7 +154,9 @@ async def settle(
     return settled
 
 
-async def lost_records(access: AccountAccess, wallet: PrivateKey, known: Container[str]) -> list[Record]:
+async def lost_records(
+    access: AccountAccess, wallet: PrivateKey, known: Container[str]
+) -> list[ScriptRecord]:
     """Rebuild from the chain the records of the wallet's drivers that hold money and are not `known`.
 
     Such a driver may still run. Its record has no project and no budget.
@@ -171,7 +173,7 @@ async def lost_records(access: AccountAccess, wallet: PrivateKey, known: Contain
             until = max(0, job.deadline - OUTER_GRACE_SECONDS)
             grant = make_grant(wallet, genesis, host, job.session_key, job.opened_block, until)
             records.append(
-                Record(
+                ScriptRecord(
                     genesis=genesis,
                     host=host,
                     session=job.session_key,
@@ -191,7 +193,7 @@ class _Settlement:
     access: AccountAccess
     wallet: PrivateKey
     key: PrivateKey
-    record: Record
+    record: ScriptRecord
     save: Save
 
     async def advance(self) -> bool:
@@ -317,7 +319,7 @@ class _Settlement:
         self.save(self.record)
 
 
-def _key_of(access: ChainAccess, wallet: PrivateKey, record: Record) -> PrivateKey:
+def _key_of(access: ChainAccess, wallet: PrivateKey, record: ScriptRecord) -> PrivateKey:
     """Return the driver's key. With another wallet or chain, its account would seem empty and settled."""
     if record.genesis != access.genesis_root:
         raise PurseError(f"the script {record.name} belongs to another network: use that network again")
@@ -330,7 +332,7 @@ def _key_of(access: ChainAccess, wallet: PrivateKey, record: Record) -> PrivateK
 async def _pay_once(
     access: AccountAccess,
     wallet: PrivateKey,
-    record: Record,
+    record: ScriptRecord,
     save: Save,
     field: Literal["purse_nonce", "loan_nonce"],
     wei: int,

@@ -55,7 +55,7 @@ OUTER_GRACE_SECONDS: Final = 20 * 60
 """The outer job's deadline lies this long after `Grant.until`, so that the host can claim its pay."""
 
 
-class Record(msgspec.Struct, kw_only=True):
+class ScriptRecord(msgspec.Struct, kw_only=True):
     """What the owner's machine remembers of a driver. It holds no secret.
 
     Attributes

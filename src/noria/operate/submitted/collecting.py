@@ -26,7 +26,7 @@ from noria.client.files.output import FULL, DiskRoom, Streamed
 from noria.client.files.report import FileReport, FolderChanges
 from noria.client.files.snapshot import steps_of
 from noria.market.messages import ScriptFile, ScriptState
-from noria.native.driver.terms import LOG, SENT_FILE, Record
+from noria.native.driver.terms import LOG, SENT_FILE, ScriptRecord
 from noria.operate.submitted.link import HostFailed, HostRefused, ScriptLink
 from noria.operate.submitted.project import CACHE, places_of
 from noria.operate.submitted.records import command_for, folder_of, save_file, save_record
@@ -109,14 +109,14 @@ class CollectedFiles:
     omitted: list[str] = field(default_factory=list)
 
 
-def save_sent(record: Record, folder: Folder) -> None:
+def save_sent(record: ScriptRecord, folder: Folder) -> None:
     """Begin a script's ledger."""
     files = (entry for entry in folder.entries if not entry.path.endswith("/"))
     sent = {entry.path: FileVersion(version_digest(entry.chunks), entry.size) for entry in files}
     save_file(record, SENT_FILE, msgspec.json.encode(Ledger(sent)))
 
 
-async def collect_files(link: ScriptLink, record: Record, found: CollectedFiles) -> None:
+async def collect_files(link: ScriptLink, record: ScriptRecord, found: CollectedFiles) -> None:
     """Fetch what a script has changed so far. After its end, also save its log, and free the host's folder.
 
     The caller holds the record's lock. `found` gets what has been done, also if this then fails.
@@ -152,7 +152,7 @@ async def collect_files(link: ScriptLink, record: Record, found: CollectedFiles)
             await link.ask("delete")
 
 
-async def _fetch_all(link: ScriptLink, record: Record, found: CollectedFiles) -> None:
+async def _fetch_all(link: ScriptLink, record: ScriptRecord, found: CollectedFiles) -> None:
     ledger = _load_ledger(record)
     delivery = _ProjectWriter(record, ledger, found)
     there = await _host_files(link, ledger, found)
@@ -178,7 +178,7 @@ async def _fetch_all(link: ScriptLink, record: Record, found: CollectedFiles) ->
         save_file(record, SENT_FILE, msgspec.json.encode(ledger))
 
 
-def _load_ledger(record: Record) -> Ledger:
+def _load_ledger(record: ScriptRecord) -> Ledger:
     path = folder_of(record.name) / SENT_FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=Ledger)
@@ -269,7 +269,7 @@ async def _save_log(link: ScriptLink, path: Path, found: CollectedFiles) -> None
 class _ProjectWriter:
     """Decides where each downloaded file goes, and keeps the ledger. Its methods raise `OSError`."""
 
-    def __init__(self, record: Record, ledger: Ledger, found: CollectedFiles) -> None:
+    def __init__(self, record: ScriptRecord, ledger: Ledger, found: CollectedFiles) -> None:
         base = Path(record.project)
         if not base.is_dir():
             raise OperationError(

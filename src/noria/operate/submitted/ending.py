@@ -18,7 +18,7 @@ from noria.client.wallet import open_wallet
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import DETACHED, JournalError, StoredJob
 from noria.native.driver.purse import PurseError, Settled, lost_records, settle
-from noria.native.driver.terms import KEPT_SECONDS, STOP_SECONDS, Record
+from noria.native.driver.terms import KEPT_SECONDS, STOP_SECONDS, ScriptRecord
 from noria.operate.submitted import records
 from noria.operate.submitted.collecting import ASIDE, CollectedFiles, collect_files, save_sent
 from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to
@@ -42,7 +42,7 @@ REVIEW_SECONDS: Final = 30.0
 class Reviewed:
     """A script's state, why its host could not be asked, and what has happened to its money, if anything."""
 
-    record: Record
+    record: ScriptRecord
     state: ScriptState | None
     problem: str
     money: str = ""
@@ -58,7 +58,7 @@ class CollectedScript:
     failure: OperationError | None = None
 
 
-def is_over(record: Record, state: ScriptState | None, now: float) -> bool:
+def is_over(record: ScriptRecord, state: ScriptState | None, now: float) -> bool:
     """Return whether settling can end no work. A host that is silent or lacks the script proves nothing.
 
     Before settling, `now` must be the chain's time, because this machine's clock may be ahead.
@@ -67,7 +67,9 @@ def is_over(record: Record, state: ScriptState | None, now: float) -> bool:
     return has_ended or record.is_cancelled or record.lacks_purse or now > record.grant.until
 
 
-async def return_money(access: RequesterAccess, record: Record, wait_seconds: float = REFUND_SECONDS) -> str:
+async def return_money(
+    access: RequesterAccess, record: ScriptRecord, wait_seconds: float = REFUND_SECONDS
+) -> str:
     """Close a script's jobs, move what is left to the wallet, and say so. The caller holds the record's lock.
 
     Raises
@@ -89,7 +91,7 @@ async def return_money(access: RequesterAccess, record: Record, wait_seconds: fl
     return _money_words(record, settled)
 
 
-def _money_words(record: Record, settled: Settled) -> str:
+def _money_words(record: ScriptRecord, settled: Settled) -> str:
     if not settled.was_filled:
         words = "the purse has never left your wallet"
     else:
@@ -104,7 +106,7 @@ def _money_words(record: Record, settled: Settled) -> str:
     return words
 
 
-def _note_closing(record: Record) -> None:
+def _note_closing(record: ScriptRecord) -> None:
     """Hand the outer job's row to the journal's usual recovery, which leaves detached jobs alone."""
     with suppress(JournalError), opened_journal() as journal:
         stored = None if record.job is None else journal.find(record.job, Hash32(record.genesis))
@@ -116,7 +118,7 @@ def _note_closing(record: Record) -> None:
             journal.set_state(stored.id, "closing")
 
 
-async def collect_script(access: RequesterAccess, record: Record, *, waits: bool) -> CollectedScript:
+async def collect_script(access: RequesterAccess, record: ScriptRecord, *, waits: bool) -> CollectedScript:
     """Fetch a script's files, with `waits` after its end. If it is over, also return its money.
 
     The money returns even if the files cannot, because it needs no host.
@@ -146,7 +148,7 @@ async def collect_script(access: RequesterAccess, record: Record, *, waits: bool
 
 
 async def cancel_script(
-    access: RequesterAccess, record: Record, note: Callable[[str], None], warn: Callable[[str], None]
+    access: RequesterAccess, record: ScriptRecord, note: Callable[[str], None], warn: Callable[[str], None]
 ) -> Reviewed:
     """Give a script Ctrl-C, wait for its end, and return its money. Its files stay with the host.
 
@@ -174,7 +176,7 @@ async def cancel_script(
         return Reviewed(record, state, problem, await return_money(access, record))
 
 
-def _mark_cancelled(record: Record) -> None:
+def _mark_cancelled(record: ScriptRecord) -> None:
     """Let a later command finish a cancellation that is interrupted."""
     record.is_cancelled = True
     records.save_record(record)
@@ -208,7 +210,7 @@ async def review_scripts(access: RequesterAccess, warn: Callable[[str], None]) -
     return found
 
 
-def needs_attention(record: Record) -> bool:
+def needs_attention(record: ScriptRecord) -> bool:
     """Return whether a script may still hold money, or files that its owner has not collected."""
     is_kept = time.time() < record.grant.until + KEPT_SECONDS
     return not record.is_settled or (is_kept and not (record.is_collected or record.lacks_purse))
@@ -220,13 +222,13 @@ def may_run_script(stored: StoredJob) -> bool:
     return stored.state == ELSEWHERE or bool(view and view.detached and view.detached.is_script)
 
 
-async def unknown_records(access: RequesterAccess) -> list[Record]:
+async def unknown_records(access: RequesterAccess) -> list[ScriptRecord]:
     """Rebuild from the chain the records of the wallet's scripts that hold money, but have none here."""
     known = {each.name for each in records.all_records(lambda _: None)}
     return await lost_records(access, open_wallet(create=False).key, known) if is_in_group(access) else []
 
 
-async def recover_record(access: RequesterAccess, number: int, project: Path) -> Record | None:
+async def recover_record(access: RequesterAccess, number: int, project: Path) -> ScriptRecord | None:
     """Rebuild the record of a job that runs a script and still has a purse, from the wallet and the chain.
 
     Nothing tells what was sent, so every file that exists in `project` counts as the user's edit.

@@ -17,7 +17,7 @@ from noria.market.requester.assignment.connection import Connection, MinerRefuse
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.transport import requester_transport
-from noria.native.driver.terms import Record
+from noria.native.driver.terms import ScriptRecord
 from noria.network.transport import Transport
 from noria.operate.submitted.records import job_words, owner_wallet
 from noria.primitives.errors import OperationError
@@ -49,7 +49,9 @@ class HostRefused(HostFailed):
 class ScriptLink:
     """The way to one script. It dials when needed, and its methods raise `HostFailed`."""
 
-    def __init__(self, access: ChainAccess, transport: Transport, key: PrivateKey, record: Record) -> None:
+    def __init__(
+        self, access: ChainAccess, transport: Transport, key: PrivateKey, record: ScriptRecord
+    ) -> None:
         self._access = access
         self._record = record
         self._connection = Connection(transport, work_protocol(access.genesis_root).name)
@@ -95,7 +97,7 @@ class ScriptLink:
 
 
 @asynccontextmanager
-async def link_to(access: ChainAccess, record: Record) -> AsyncIterator[ScriptLink]:
+async def link_to(access: ChainAccess, record: ScriptRecord) -> AsyncIterator[ScriptLink]:
     """Yield the way to a script, or raise `OperationError` for another network or wallet."""
     if access.genesis_root != record.genesis:
         raise OperationError(f"{job_words(record)} runs in another network: select that with --node")

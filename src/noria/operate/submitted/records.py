@@ -14,7 +14,7 @@ from noria.client.providers.saved_network import network_file
 from noria.client.stored_jobs.store import opened_journal
 from noria.client.wallet import Wallet, open_wallet
 from noria.market.requester.journal import StoredJob, journal_path
-from noria.native.driver.terms import OWNER_FOLDER, RECORD_FILE, Record, driver_name
+from noria.native.driver.terms import OWNER_FOLDER, RECORD_FILE, ScriptRecord, driver_name
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.file_lock import LocksUnsupported, try_lock
 from noria.primitives.disk.files import PRIVATE, sync_folder, write_atomically
@@ -34,12 +34,12 @@ def folder_of(name: str) -> Path:
     return network_file().parent / OWNER_FOLDER / name
 
 
-def save_record(record: Record) -> None:
+def save_record(record: ScriptRecord) -> None:
     """Store a record so that it survives a power cut, or raise `OperationError`."""
     save_file(record, RECORD_FILE, msgspec.json.encode(record))
 
 
-def save_file(record: Record, name: str, data: bytes) -> None:
+def save_file(record: ScriptRecord, name: str, data: bytes) -> None:
     """Store a file beside a record so that it survives a power cut, or raise `OperationError`."""
     path = folder_of(record.name) / name
     try:
@@ -49,7 +49,7 @@ def save_file(record: Record, name: str, data: bytes) -> None:
 
 
 @contextmanager
-def new_record(record: Record) -> Iterator[None]:
+def new_record(record: ScriptRecord) -> Iterator[None]:
     """Make a script's folder, and store its record. No other command sees that before it is locked."""
     folder = folder_of(record.name)
     try:
@@ -64,23 +64,23 @@ def new_record(record: Record) -> Iterator[None]:
         yield
 
 
-def forget_record(record: Record) -> None:
+def forget_record(record: ScriptRecord) -> None:
     """Delete the folder of a script for which no money has moved."""
     shutil.rmtree(folder_of(record.name), ignore_errors=True)
 
 
-def load_record(name: str) -> Record | None:
+def load_record(name: str) -> ScriptRecord | None:
     """Return a script's record, or None if it has none. Raise `OperationError` if it is damaged."""
     path = folder_of(name) / RECORD_FILE
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Record)
+        return msgspec.json.decode(path.read_bytes(), type=ScriptRecord)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, UnicodeError, msgspec.MsgspecError) as error:
         raise OperationError(f"cannot read {path} ({error}): restore it, or delete it") from error
 
 
-def all_records(warn: Callable[[str], None]) -> list[Record]:
+def all_records(warn: Callable[[str], None]) -> list[ScriptRecord]:
     """Return the readable records, the oldest first."""
     records = []
     for path in folder_of("").glob(f"*/{RECORD_FILE}"):
@@ -91,7 +91,7 @@ def all_records(warn: Callable[[str], None]) -> list[Record]:
     return sorted(filter(None, records), key=lambda record: record.created)
 
 
-def record_of(stored: StoredJob) -> Record | None:
+def record_of(stored: StoredJob) -> ScriptRecord | None:
     """Return the record of the script that a job runs, or None for any other job.
 
     The session key identifies the job, because its number repeats on other chains and branches.
@@ -108,14 +108,14 @@ def record_of(stored: StoredJob) -> Record | None:
     return record
 
 
-def readable_record_of(stored: StoredJob) -> Record | None:
+def readable_record_of(stored: StoredJob) -> ScriptRecord | None:
     """Like `record_of`, but a damaged record hides only the script, and not its job."""
     with suppress(OperationError):
         return record_of(stored)
     return None
 
 
-def find_record(number: int | None) -> Record | None:
+def find_record(number: int | None) -> ScriptRecord | None:
     """Return the record of the job with this number, or of the latest job, if that runs a script."""
     if journal_path().exists():
         with opened_journal() as journal:
@@ -128,7 +128,7 @@ def find_record(number: int | None) -> Record | None:
 
 
 @contextmanager
-def locked(record: Record) -> Iterator[None]:
+def locked(record: ScriptRecord) -> Iterator[None]:
     """Keep other commands from changing a record, and bring it up to date. Raise `ScriptInUse` if one does.
 
     Without the lock, one command could settle a purse while another is still filling it.
@@ -149,7 +149,7 @@ def locked(record: Record) -> Iterator[None]:
         yield
 
 
-def owner_wallet(record: Record) -> Wallet:
+def owner_wallet(record: ScriptRecord) -> Wallet:
     """Open the user's wallet, or raise `OperationError` if another one has submitted the script."""
     wallet = open_wallet(create=False)
     if wallet.address != record.grant.owner:
@@ -161,11 +161,11 @@ def owner_wallet(record: Record) -> Wallet:
     return wallet
 
 
-def job_words(record: Record) -> str:
+def job_words(record: ScriptRecord) -> str:
     """Name a script's job in a sentence."""
     return "the submitted script" if record.job is None else f"job {record.job}"
 
 
-def command_for(verb: str, record: Record) -> str:
+def command_for(verb: str, record: ScriptRecord) -> str:
     """Spell a command about a script. Without a number, only ``list`` cannot take another job for it."""
     return "`noria job list`" if record.job is None else f"`noria job {verb} {record.job}`"

@@ -30,7 +30,7 @@ from noria.native.client.limits import limits_of
 from noria.native.driver import terms
 from noria.native.driver.account import admit_for_old, driver_key, make_grant
 from noria.native.driver.purse import default_purse, fill_purse
-from noria.native.driver.terms import Record
+from noria.native.driver.terms import ScriptRecord
 from noria.operate.network.group.allowances import allowance_left
 from noria.operate.submitted import records
 from noria.operate.submitted.collecting import save_sent
@@ -106,13 +106,13 @@ class Submission:
         self._warn = warn
         self._session = PrivateKey.generate()
         self._may_have_job = False
-        self.record: Record | None = None
+        self.record: ScriptRecord | None = None
         self.prepaid = 0
         self.state: ScriptState | None = None
 
     async def run(
         self, access: RequesterAccess, wallet: Wallet, project: Project, node: str | None
-    ) -> Record:
+    ) -> ScriptRecord:
         """Return the script's record once the user may leave. `access` is a connection to `node`."""
         options = self._options
         needs = ScriptNeeds(options.memory_bytes, project.source.folder.size, project.program)
@@ -158,7 +158,7 @@ class Submission:
 
     async def _plan(
         self, access: RequesterAccess, key: PrivateKey, project: Project, host: ChosenHost
-    ) -> Record:
+    ) -> ScriptRecord:
         head = await access.head()
         seconds = min(self._options.seconds + terms.INTERRUPT_SECONDS, SECONDS_MAX)
         # The chain's time may be ahead of this machine's clock.
@@ -174,7 +174,7 @@ class Submission:
         session = self._session.address
         # The opening cannot lie in a final block's past, whichever branch wins.
         since_block = await access.finalised_number()
-        return Record(
+        return ScriptRecord(
             genesis=access.genesis_root,
             host=host.miner,
             session=session,
@@ -185,7 +185,7 @@ class Submission:
             created=time.time(),
         )
 
-    def _tell_terms(self, record: Record, host: ChosenHost) -> None:
+    def _tell_terms(self, record: ScriptRecord, host: ChosenHost) -> None:
         name = machine_name(host.miner)
         scripts = host.scripts
         uptime = f"{scripts.uptime_percent} % of the last {scripts.observed_hours:,} h"
@@ -200,7 +200,7 @@ class Submission:
             "even verified ones. No call is dealt while it is off"
         )
 
-    async def _order(self, wallet: Wallet, project: Project, record: Record, node: str | None) -> None:
+    async def _order(self, wallet: Wallet, project: Project, record: ScriptRecord, node: str | None) -> None:
         """Wait until the host has stored the order, its files and its pay."""
         seconds = max(1, record.grant.until - math.ceil(time.time()))
         key = driver_key(wallet.key, record.genesis, record.session)
@@ -255,7 +255,7 @@ class Submission:
                 return
 
     async def _admit(
-        self, access: RequesterAccess, wallet: PrivateKey, record: Record, host: ChosenHost
+        self, access: RequesterAccess, wallet: PrivateKey, record: ScriptRecord, host: ChosenHost
     ) -> None:
         """Let the miners that know no grants serve the script, or name them."""
         if not host.old_miners:
@@ -271,7 +271,7 @@ class Submission:
                 "a turn of its own there, and its machine could use it at the members that are off now"
             )
 
-    async def _await_host(self, access: RequesterAccess, record: Record) -> None:
+    async def _await_host(self, access: RequesterAccess, record: ScriptRecord) -> None:
         """Wait until the host's own node shows the job and the purse, and so needs nothing more from here."""
         end = time.monotonic() + CHAIN_SECONDS
         logs = records.command_for("logs", record)
@@ -304,7 +304,7 @@ async def _fund(access: RequesterAccess, key: PrivateKey, wei: int) -> None:
         )
 
 
-async def _await_job(access: RequesterAccess, record: Record) -> None:
+async def _await_job(access: RequesterAccess, record: ScriptRecord) -> None:
     """Wait until this connection shows the job's cap. Before that, it would give the purse a used nonce."""
     owner = Address(record.grant.owner)
     since = record.grant.since_block

@@ -12,7 +12,7 @@ from noria.bindings.access import ChainAccess
 from noria.market.messages import ScriptState
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import Explanation, Reason
-from noria.native.driver.terms import KEPT_SECONDS, LOG, Record
+from noria.native.driver.terms import KEPT_SECONDS, LOG, ScriptRecord
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink, link_to
 from noria.operate.submitted.records import command_for, folder_of
 from noria.primitives.addresses import checksum_address
@@ -36,7 +36,7 @@ class LogTooLong(HostFailed):
     """The host has not reached the end of a log within the limits."""
 
 
-def state_words(record: Record, state: ScriptState | None) -> str:
+def state_words(record: ScriptRecord, state: ScriptState | None) -> str:
     """Say what a script does, as the host tells it. None means that the host does not have it."""
     if state is None:
         if record.lacks_purse:
@@ -48,7 +48,7 @@ def state_words(record: Record, state: ScriptState | None) -> str:
     return words
 
 
-def _phase_words(record: Record, state: ScriptState) -> str:
+def _phase_words(record: ScriptRecord, state: ScriptState) -> str:
     reason = one_line(state.reason)
     if state.phase == "ended":
         code = "" if state.exit_code is None else f" with exit code {state.exit_code}"
@@ -65,7 +65,7 @@ def has_failed(state: ScriptState) -> bool:
     return state.phase == "ended" and (state.exit_code != 0 or bool(state.reason))
 
 
-def script_values(record: Record, state: ScriptState | None, problem: str = "") -> dict[str, Any]:
+def script_values(record: ScriptRecord, state: ScriptState | None, problem: str = "") -> dict[str, Any]:
     """Return a script's JSON values. With a `problem`, the host could not be asked, and `state` is unused."""
     known = record.ending if problem else state
     host = Address(record.host)
@@ -93,7 +93,7 @@ def script_values(record: Record, state: ScriptState | None, problem: str = "") 
     }
 
 
-def _state_name(record: Record, state: ScriptState | None) -> str:
+def _state_name(record: ScriptRecord, state: ScriptState | None) -> str:
     """Return the word that lists show in place of the job's state."""
     if record.is_cancelled:
         return "cancelled"
@@ -102,7 +102,7 @@ def _state_name(record: Record, state: ScriptState | None) -> str:
     return "failed" if record.lacks_purse and record.is_settled else "submitted"
 
 
-def _advice(record: Record, state: ScriptState | None) -> str:
+def _advice(record: ScriptRecord, state: ScriptState | None) -> str:
     if record.is_collected or record.lacks_purse:
         return "" if record.is_settled else SETTLE
     if record.is_cancelled or (state is not None and state.phase == "ended"):
@@ -123,7 +123,7 @@ def explain_script(script: dict[str, Any]) -> Explanation:
     return Explanation(summary, tuple(reasons))
 
 
-async def read_script(access: ChainAccess, record: Record) -> tuple[ScriptState | None, str]:
+async def read_script(access: ChainAccess, record: ScriptRecord) -> tuple[ScriptState | None, str]:
     """Return a script's state, and why the host could not be asked, if so."""
     if record.is_collected:
         return record.ending, ""
@@ -159,7 +159,7 @@ class LogText:
         return printable(self._decoder.decode(piece).replace("\r\n", "\n").replace("\r", "\n"))
 
 
-def saved_log(record: Record) -> Iterator[str]:
+def saved_log(record: ScriptRecord) -> Iterator[str]:
     """Yield the text of a collected script's log."""
     text = LogText()
     path = folder_of(record.name) / LOG

@@ -12,7 +12,7 @@ from typing import Any, Final
 from noria.bindings.access import ChainAccessError
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
-from noria.native.driver.terms import LOG, Record
+from noria.native.driver.terms import LOG, ScriptRecord
 from noria.operate.submitted.link import link_to
 from noria.operate.submitted.records import folder_of, readable_record_of
 from noria.operate.submitted.watching import LogText, log_pieces, script_values
@@ -65,7 +65,7 @@ async def refresh_script(upstream: Upstream, stored: StoredJob) -> list[str] | N
     return LogText().of(seen.tail).splitlines()
 
 
-async def _ask(upstream: Upstream, record: Record, seen: _Sighting) -> None:
+async def _ask(upstream: Upstream, record: ScriptRecord, seen: _Sighting) -> None:
     problem = "its machine has not answered in time"
     try:
         async with (
