@@ -96,6 +96,32 @@ async def test_an_idle_job_learns_that_a_machine_has_lost_a_label(monkeypatch):
         assert "ws1 lacks the label data" in str(after.error)
 
 
+@pytest.mark.parametrize("seconds", [0.5, 40], ids=["while the job opens", "while calls run"])
+@virtual
+async def test_no_call_begins_on_a_machine_that_has_lost_its_label(monkeypatch, seconds):
+    monkeypatch.setattr("noria.native.client.search.knows_labels", answering(True))
+    async with shared_lab(BRISK, 3_600) as lab:
+        changed = await lab.machine(1, labels=("data",))
+        await lab.machine(2, labels=("data",))
+        job = lab.job("ada")
+
+        def add(unit, *_, **__) -> None:
+            unit.wish = MachineWish(labels=frozenset(["data"]))
+            job._add(unit)
+
+        job._thread.add = add
+        calls = [job.submit(100) for _ in range(12)]
+        await asyncio.sleep(seconds)
+        await changed.stop()
+        changed._options["labels"] = ()
+        await changed.start()
+        for call in calls:
+            await call.ended.wait()
+
+        assert [call.error for call in calls] == [None] * 12
+        assert {call.miner for call in calls} == {key_of("ws2").address}
+
+
 @virtual
 async def test_a_machine_without_a_command_gets_no_money_for_it_and_runs_the_calls_behind():
     async with shared_lab(BRISK, 600) as lab:

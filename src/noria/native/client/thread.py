@@ -46,6 +46,7 @@ from noria.native.client.search import (
     SWITCHED_OFF,
     MinerOffer,
     NativeSearch,
+    NoNativeOffer,
     call_of,
     choose_miners,
     shortfalls,
@@ -281,6 +282,7 @@ class NativeJobThread(JobThread):
             is_paused=self._is_paused,
             hiring=self._late_hiring(config.plan, call),
             survey=self._software,
+            ask_offer=self._ask_offer,
         )
         self._threads.deliver(self.on_hired)
         return job, config
@@ -379,6 +381,9 @@ class NativeJobThread(JobThread):
 
     async def _ask_about(self, miner: Address, command: str) -> None:
         await self._search(self._connect).offer_of(miner, command)
+
+    async def _ask_offer(self, miner: Address) -> NativeOffer | NoNativeOffer:
+        return await self._search(self._connect).offer_of(miner, "")
 
     def _search(self, connect: tuple[str, ...]) -> NativeSearch:
         assert self._transport is not None

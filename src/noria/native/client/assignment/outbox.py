@@ -26,6 +26,8 @@ class NativeOutbox:
     ----------
     uploaded, folder
         The ids of the blobs that the miner has, and of the folder that it got last.
+    labels
+        The machine's labels, or None if it has not told them since its latest greeting.
     lacks_room, busy_reason
         Whether the miner's latest answer was that it has no room; and its words, if it said that it is busy.
     """
@@ -37,6 +39,7 @@ class NativeOutbox:
         self.uploaded: set[bytes] = set()
         self.folder: FolderId | None = None
         self._started_folder: FolderId | None = None
+        self.labels: tuple[str, ...] | None = None
         self.lacks_room = False
         self.busy_reason = ""
         self._retry_at = 0.0
@@ -75,6 +78,10 @@ class NativeOutbox:
         lacks_blob = any(part.blob is not None and part.blob not in self.uploaded for part in work.parts)
         return lacks_blob or (attempt.inline_files is None and work.folder_id not in (None, self.folder))
 
+    def has_labels_for(self, attempt: Attempt) -> bool:
+        """Return whether the machine is known to have the labels that an attempt needs."""
+        return attempt.unit.work.wish.labels.issubset(self.labels or ())
+
     def next_order(self) -> Attempt | None:
         """Return the oldest attempt that has not been sent, if the cap and the job's limit let it leave."""
         if self.channel.clock() < self._retry_at or self.cap_for_next_order() > self._budget.cap:
@@ -107,7 +114,7 @@ class NativeOutbox:
         while len(batch) < UNITS_MAX and (attempt := self.next_order()) is not None:
             size += attempt.inline_bytes
             # No call of an order starts before all its data has arrived.
-            if size > HEAVY_BYTES or self.needs_upload(attempt):
+            if size > HEAVY_BYTES or self.needs_upload(attempt) or not self.has_labels_for(attempt):
                 break
             attempt.reach(OrderStage.SENT)
             batch.append(attempt)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 
-from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Allow, Order, Unit
+from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Allow, NativeOffer, Order, Unit
 from noria.market.requester.assignment.connection import Connection, MinerRefused
 from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.assignment.result_poller import ResultPoller
@@ -21,7 +21,9 @@ from noria.market.requester.units import WorkUnit
 from noria.native.client.assignment.ahead import HEAVY_BYTES
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
+from noria.native.client.search import NoNativeOffer
 from noria.primitives.concurrency.background import race, stop_tasks
+from noria.primitives.types import Address
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.ids import BlobId
 
@@ -31,11 +33,14 @@ DISK_RETRY_SECONDS: Final = 1.0
 SESSION_REFUSALS: Final = ("no-session", "unknown-job", "busy", "not-mining", "closed")
 """These refusals of a `Read` do not mean that the miner has lost the chunk."""
 
+AskOffer: TypeAlias = Callable[[Address], Awaitable[NativeOffer | NoNativeOffer]]
+
 
 class NativeSession:
     """One connection's exchange with a miner: it polls, reads logs, sends orders and downloads files.
 
     These are four loops, so that no transfer delays a poll. `fail` ends a unit whose files are unreadable.
+    `ask_offer` gets a miner's present labels; without it, those of its first offer count.
     """
 
     def __init__(
@@ -43,12 +48,14 @@ class NativeSession:
         assignment: NativeAssignment,
         connection: Connection,
         fail: Callable[[NativeUnit, Exception], None],
+        ask_offer: AskOffer | None = None,
     ) -> None:
         self._assignment = assignment
         self._outbox = assignment.outbox
         self._inbox = assignment.inbox
         self._connection = connection
         self._fail = fail
+        self._ask_offer = ask_offer
         self._claimant = assignment.claimant
         mover = Mover(connection, assignment.channel)
         self._uploader = Uploader(mover)
@@ -85,6 +92,8 @@ class NativeSession:
                 attempt = self._outbox.next_order()
                 if attempt is None or len(orders) >= self._orders_max(attempt):
                     await has_orders.wait()
+                elif not self._outbox.has_labels_for(attempt):
+                    await self._check_labels(attempt)
                 elif await self._prepare(attempt):
                     order = asyncio.create_task(self._order(*assignment.begin_order(attempt)))
                     order.add_done_callback(lambda _: has_orders.set())
@@ -97,6 +106,22 @@ class NativeSession:
         # which matters little only for short calls.
         is_light = attempt.inline_bytes <= HEAVY_BYTES and not self._outbox.needs_upload(attempt)
         return ORDERS_MAX if is_light and attempt.unit.is_short and self._inbox.is_brisk else 1
+
+    async def _check_labels(self, attempt: Attempt) -> None:
+        """Ask for the machine's labels, or withdraw an attempt that needs others.
+
+        A miner does not know which labels a call needs, so it refuses none. Its own change only with a
+        restart, so an answer holds until the next greeting.
+        """
+        assignment = self._assignment
+        if self._outbox.labels is not None:
+            assignment.on_lacking_label(attempt, self._outbox.labels)
+            return
+        offer = assignment.machine if self._ask_offer is None else await self._ask_offer(self._claimant.miner)
+        if not isinstance(offer, NoNativeOffer):
+            self._outbox.labels = offer.labels
+        elif attempt is self._outbox.next_order():
+            assignment.on_not_taken(attempt, "busy", f"its labels are unknown, because it {offer.reason}")
 
     async def _prepare(self, attempt: Attempt) -> bool:
         """Upload an attempt's inputs, and return whether its order may leave."""

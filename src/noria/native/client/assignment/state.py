@@ -357,6 +357,7 @@ class NativeAssignment:
         may_have_crashed = not self._has_stopped_cleanly and away_seconds < AWAY_SECONDS[1]
         self._lost_calls.reset()
         self.outbox.forget_uploads()
+        self.outbox.labels = None
         self.channel.to_acknowledge &= known
         for number, attempt in list(self.attempts.items()):
             attempt.away_seconds = 0.0
@@ -390,6 +391,12 @@ class NativeAssignment:
         """Record that an order leaves. Return `first` and the attempts that can join it, and the voucher."""
         batch = self.outbox.take_batch(first)
         return batch, self.payment.next_voucher()
+
+    def on_lacking_label(self, attempt: Attempt, labels: tuple[str, ...]) -> None:
+        """Let an unsent call be placed again, because the machine now has only these `labels`."""
+        self.machine = replace(self.machine, labels=labels)
+        self.cancel(attempt)
+        self.on_change(attempt.unit)
 
     def on_accepted(self, attempt: Attempt) -> None:
         """Record that the miner has taken an order."""

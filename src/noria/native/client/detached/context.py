@@ -9,6 +9,7 @@ from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import JobNotices
+from noria.native.client.assignment.session import AskOffer
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.software import SoftwareSurvey
 
@@ -32,6 +33,8 @@ class DetachedContext:
         Writes to disk what the program needs to read the results of the calls that it has submitted.
     survey
         Tells which machine has which command.
+    ask_offer
+        Gets a miner's present labels.
     """
 
     chain: JobContract
@@ -44,3 +47,4 @@ class DetachedContext:
     is_script: bool = False
     flush: Callable[[], None] = lambda: None
     survey: SoftwareSurvey = field(default_factory=SoftwareSurvey)
+    ask_offer: AskOffer | None = None

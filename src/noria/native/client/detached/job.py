@@ -168,7 +168,10 @@ class DetachedJob:
 
     async def serve(self, assignment: PrepaidAssignment, session: MinerSession) -> None:
         """Carry an assignment's messages."""
-        await session.run(DetachedSession(assignment, session.connection, self._on_unreadable).exchange)
+        detached = DetachedSession(
+            assignment, session.connection, self._on_unreadable, self._context.ask_offer
+        )
+        await session.run(detached.exchange)
 
     def tick(self) -> float:
         """Deal the waiting calls, raise the caps, and check the time limits."""

@@ -125,6 +125,7 @@ class DetachedThread(NativeJobThread):
             book=self.book,
             flush=self._folder.flush,
             survey=self._software,
+            ask_offer=self._ask_offer,
             notices=JobNotices(
                 machine=partial(self._warn, kind=MachineTrouble),
                 budget=partial(self._warn, kind=BudgetRunsOut),

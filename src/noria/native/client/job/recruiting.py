@@ -75,11 +75,7 @@ class Recruiter:
 
     def tick(self, waiting: list[NativeUnit]) -> None:
         """Start a round if one is due. `waiting` are some of the units that have not begun."""
-        # A miner refuses a call that no longer fits it, but it does not know which labels the call needs.
-        has_old_labels = any(
-            each.needs_offer and each.channel.is_ready and each.machine.labels for each in self._assignments
-        )
-        if (waiting or has_old_labels) and self._assignments and self.is_due and not self._is_busy:
+        if waiting and self._assignments and self.is_due and not self._is_busy:
             self._is_busy = True
             self._lifecycle.tasks.spawn(self._round(waiting))
 

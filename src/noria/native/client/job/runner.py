@@ -22,7 +22,7 @@ from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
-from noria.native.client.assignment.session import NativeSession
+from noria.native.client.assignment.session import AskOffer, NativeSession
 from noria.native.client.assignment.state import NO_MACHINE, NativeAssignment
 from noria.native.client.job.failures import JobFailures
 from noria.native.client.job.funding import NativeFunding
@@ -40,7 +40,7 @@ class NativeJob:
 
     It runs on the `machines` that `config.plan` names, and has the interface of `JobRunner`. A group's job
     has `hiring`: it also uses machines that come later, and waits for those that sleep. The `survey`
-    tells which machine has which command; without one, only their refusals do.
+    tells which machine has which command; without one, only their refusals do. `ask_offer` renews labels.
 
     Returned files arrive in `spool_folder`; without it, none are downloaded.
     """
@@ -59,6 +59,7 @@ class NativeJob:
         is_paused: Callable[[], bool] = bool,
         hiring: LateHiring | None = None,
         survey: SoftwareSurvey | None = None,
+        ask_offer: AskOffer | None = None,
     ) -> None:
         config.plan.require_named_miners()
         config = replace(config, hires_later=hiring is not None)
@@ -74,6 +75,7 @@ class NativeJob:
         )
         self.machines = dict(machines)
         self._spool_folder = spool_folder
+        self._ask_offer = ask_offer
         kept = {unit for machine in machines.values() for unit in machine.kept}
         self._failures = JobFailures(self.lifecycle, notices.miners)
         self._units: NativeUnitTable = NativeUnitTable(self.lifecycle, kept, self._failures)
@@ -166,7 +168,8 @@ class NativeJob:
     async def serve(self, assignment: NativeAssignment, session: MinerSession) -> None:
         """Carry an assignment's messages, once its miner has made an offer."""
         await assignment.has_offer.wait()
-        await session.run(NativeSession(assignment, session.connection, self._units.fail).exchange)
+        native = NativeSession(assignment, session.connection, self._units.fail, self._ask_offer)
+        await session.run(native.exchange)
 
     def tick(self) -> float:
         """Check the time limits, and look for room."""
