@@ -223,7 +223,7 @@ async def test_a_label_must_be_on_a_wanted_machine_which_may_sleep(group):
 def test_both_tiers_hire_the_named_machines_and_views_choose_among_them(group, monkeypatch, tmp_path):
     monkeypatch.setattr(WorldAccess, "is_group", True, raising=False)
     monkeypatch.setattr(thread, "learn_names", lambda *_: asyncio.sleep(0))
-    group.labels = {B: ("gpu",)}
+    group.labels = {B: ("gpu", "ssd")}
     options = {"wallet": Wallet(key_of(4_711)), "progress": False}
     with world(monkeypatch, tmp_path):
         with executor(miners=["ws2", A]) as verified:
@@ -238,6 +238,9 @@ def test_both_tiers_hire_the_named_machines_and_views_choose_among_them(group, m
         with NativeExecutor(**options) as plain, NativeExecutor(miners=["ws1", "ws2"], **options) as native:
             view = native.options(miners=["ws2"]).options(labels=["gpu"]).options(cores_per_call=2)
             assert view._backend.native.wish == MachineWish(frozenset([B]), frozenset(["gpu"]))
+            assert view.options(labels=[])._backend.native.wish == view._backend.native.wish
+            with NativeExecutor(labels=["gpu"], **options) as labelled:
+                assert labelled.options(labels=["ssd"])._backend.native.wish.labels == {"gpu", "ssd"}
             for miners, words in (
                 (["3"], "not among the executor's"),
                 ([], "lists 0 machines"),

@@ -498,7 +498,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
 
         An option that is left out keeps its value. `env` and `secrets` add to the variables, and ``""``
         removes the checkpoint, the signal or the destinations. The view's `shutdown`, and so its ``with``
-        block, ends only its own calls. `miners` chooses among the executor's machines, and `labels` replaces
+        block, ends only its own calls. `miners` chooses among the executor's machines, and `labels` adds to
         its labels. A resume folder tells results apart by these two, as it does by `env`.
 
         Raises

@@ -10,8 +10,8 @@ from noria.primitives.types import Address
 
 
 def view_wish(job: JobThread, former: MachineWish, miners: object, labels: object) -> MachineWish:
-    """Return the wish of a view's calls, or raise `InvalidOption`. None keeps a part of the `former` one."""
-    wanted_labels = former.labels if labels is None else listed_labels(labels)
+    """Return the wish of a view's calls, or raise `InvalidOption`. It stays within the executor's own."""
+    wanted_labels = former.labels | listed_labels(labels)
     return job.wish_for(former.miners if miners is None else _miners_of(job, miners), wanted_labels)
 
 
