@@ -17,7 +17,7 @@ from noria.client.machines import known
 from noria.client.providers.light.folder import genesis_root_of
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.messages import AccountName, MachineActivity
-from noria.market.requester.job_summary import Failure, JobSummary
+from noria.market.requester.job_summary import Failure, JobSummary, Lane
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import UnitListing
@@ -228,6 +228,19 @@ def test_calls_that_raised_are_counted_and_the_first_is_named(
     assert "2 failed, first KeyError: 'x'" in run("list").stdout
     assert "\x1b" not in shown + explained
     assert json.loads(run("list", "--json").stdout)["jobs"][0]["done_but_failed"] == 2
+
+
+def test_show_names_the_machines_of_failed_attempts_although_retries_have_mended_them(
+    journal: JobJournal, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("NORIA_NODE")
+    good, bad = "0x" + "11" * 20, "0x" + "22" * 20
+    lanes = {0: Lane(good, [20, 10], [0, 0]), 1: Lane(bad, [5, 3], [5, 2])}
+    with closing(UnitListing(journal, add(journal, 7, "closed", view(state="closed")))) as listing:
+        listing.note_results([], JobSummary(lanes=lanes, failures=[Failure("failed", "", units=0)]))
+    shown = " ".join(run("show").stdout.split())
+    assert f"failed on: {bad}: 7 of 8 attempts" in shown
+    assert shown.count("failed on") == 1
 
 
 @pytest.mark.long

@@ -141,6 +141,9 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
         count = answer["done_but_failed"]
         which = f"the first of {count:,}: " if count > 1 else ""
         yield "failure", which + answer["first_failure"]
+    for each in answer.get("failed_on", ()):
+        attempts = count_of(each["attempts"], "attempt")
+        yield "failed on", f"{machine_of(each['miner'])}: {each['failed']:,} of {attempts}, retried or not"
     chain = answer["chain"]
     if chain is not None:
         yield (

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
+from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +18,7 @@ from noria.client.wallet import Wallet, open_wallet
 from noria.market.requester.closing_report import audit_lines, charge_lines
 from noria.market.requester.detached_view import describe_calls_and_prepayment, describe_how_to_collect
 from noria.market.requester.errors import OPENING_MAY_COME
+from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import (
     DELETED,
     DETACHED,
@@ -208,18 +210,31 @@ def job_values(job: StoredJob) -> dict[str, Any]:
 
 
 def failure_values(journal: JobJournal, job: StoredJob, warn: Callable[[str], None]) -> dict[str, Any]:
-    """Return how many finished units raised or ended with a bad status, and the first such failure."""
+    """Return how many finished units raised or ended with a bad status, and the first such failure.
+
+    ``failed_on`` counts the attempts of each miner on which one has failed, even if a retry has mended it.
+    """
     try:
         with closing(UnitListing(journal, job.id)) as listing:
-            failures = summary.failures if (summary := listing.summary()) else []
+            summary = listing.summary() or JobSummary()
     except JournalError as error:
         warn(f"the failures of job {job.number} are not shown: {error}")
-        failures = []
+        summary = JobSummary()
+    failures = summary.failures
+    failed_on = [
+        {"miner": lane.miner, "failed": sum(lane.failed), "attempts": sum(lane.results)}
+        for lane in summary.lanes.values()
+        if any(lane.failed)
+    ]
     text = ""
     if first := next((each for each in failures if each.units), None):
         where = "; ".join(filter(None, (first.label, first.place)))
         text = one_line(": ".join(filter(None, (first.kind, first.message))) + (where and f" ({where})"))
-    return {"done_but_failed": sum(each.units for each in failures), "first_failure": text}
+    return {
+        "done_but_failed": sum(each.units for each in failures),
+        "first_failure": text,
+        "failed_on": sorted(failed_on, key=itemgetter("failed"), reverse=True),
+    }
 
 
 def usage_values(journal: JobJournal, job: StoredJob) -> dict[str, Any] | None:
