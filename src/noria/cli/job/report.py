@@ -88,9 +88,11 @@ def _script_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if script["advice"]:
         yield "next", script["advice"]
     yield "folder", script["project"]
-    purse, returned = (short_amount(int(script[name])) for name in ("purse_wei", "returned_wei"))
     yield "opened", answer["created"]
-    yield "purse", f"{purse} for its calls, of which {returned} have returned"
+    purse, returned = int(script["purse_wei"]), int(script["returned_wei"])
+    # A purse is so large that the rounded amounts would look alike.
+    back = f"all but {short_amount(purse - returned)}" if 0 < returned < purse else short_amount(returned)
+    yield "purse", f"{short_amount(purse)} for its calls; {back} have returned"
     spent, budget = (short_amount(int(answer[name])) for name in ("spent_wei", "budget_wei"))
     yield "own core", f"{spent} of at most {budget}, charged at its end"
 

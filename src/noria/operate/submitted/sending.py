@@ -54,8 +54,8 @@ ORDER_SECONDS: Final = 600.0
 BYTES_PER_SECOND_MIN: Final = 10_000
 """The order may take `ORDER_SECONDS` and the folder's size at this rate."""
 EXPLAIN_SECONDS: Final = 15.0
-START_SECONDS: Final = 10.0
-"""How long a funded script may take to start before the user leaves. A missing package fails in this time."""
+START_SECONDS: Final = 6.0
+"""How long a funded script is watched, so that its user sees a mistake in its first lines before leaving."""
 TITLE_MAX: Final = 200
 
 
@@ -287,7 +287,7 @@ class Submission:
                     raise OperationError(f"{problem}: see {logs}")
                 if state is not None and state.is_funded:
                     end = min(end, time.monotonic() + START_SECONDS)
-                    if state.phase != "stored" or time.monotonic() > end:
+                    if state.phase == "ended" or time.monotonic() > end:
                         return
                 elif time.monotonic() > end:
                     raise OperationError(f"{problem}: see {logs}")
