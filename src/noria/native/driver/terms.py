@@ -49,8 +49,9 @@ KEPT_SECONDS: Final = 14 * 86_400
 """How long a host keeps the folder of a driver that has ended."""
 STOP_SECONDS: Final = 45
 """The time between Ctrl-C and the kill."""
-INTERRUPT_SECONDS: Final = 60
-"""Ctrl-C comes this long before `Grant.until`, so that the script can still close its jobs."""
+INTERRUPT_SECONDS: Final = STOP_SECONDS + 5
+"""Ctrl-C comes this long before `Grant.until`, so that the script can still close its jobs. If it does not,
+their deadline ends its calls within a minute of the limit."""
 OUTER_GRACE_SECONDS: Final = 20 * 60
 """The outer job's deadline lies this long after `Grant.until`, so that the host can claim its pay."""
 
