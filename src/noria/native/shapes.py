@@ -41,6 +41,8 @@ def may_be_evicted(call: Call) -> bool:
 
 def shape_lack(shapes: Sequence[Shape], call: Call) -> str:
     """Say what the closest machine lacks for a call; empty if one has everything."""
+    if shapes and not shortfalls(shapes[0], call):
+        return ""  # Most miners have one machine, and each pass of a job asks about all of them.
     largest_first = sorted(shapes, key=lambda shape: (len(shape.gpus), shape.cores), reverse=True)
     closest = min((shortfalls(shape, call) for shape in largest_first), key=len, default=["has no machine"])
     return ", ".join(closest)

@@ -46,6 +46,9 @@ class MachineRank(NamedTuple):
     has_only_failed: bool
 
 
+BEST_RANK: Final = MachineRank(is_excluded=False, is_suspect=False, failed_attempts=0, has_only_failed=False)
+
+
 class JobFailures:
     """The failures of a job's functions and programs. `warn` gets the message about an excluded machine."""
 
@@ -72,9 +75,11 @@ class JobFailures:
 
     def is_present(self, miner: NativeAssignment) -> bool:
         """Return whether a miner takes calls, or did so a moment ago. No wait for it may stall the job."""
+        if miner.is_open:
+            return True
         now = self.lifecycle.clock()
         seconds = min(ABSENT_SECONDS, self.lifecycle.config.patience / 2)
-        return miner.is_open or now - self._open_at.get(miner, now) < seconds
+        return now - self._open_at.get(miner, now) < seconds
 
     def may_pay(self, unit: NativeUnit, miner: NativeAssignment) -> bool:
         """Return whether money for a call can reach a miner. That in another miner's cap cannot."""
@@ -134,6 +139,8 @@ class FunctionFailures:
         miner = assignment.claimant.miner
         streak = self.table.streaks.get(miner)
         failed_on = unit.work.failed_on
+        if streak is None and not failed_on:
+            return BEST_RANK
         return MachineRank(
             is_excluded=streak is not None and streak.is_excluded,
             is_suspect=streak is not None and streak.is_suspect,

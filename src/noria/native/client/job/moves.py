@@ -34,15 +34,16 @@ class CallMover:
         awaited = self._awaited_targets()
         movable = [one for each in self._assignments for one in each.attempts.values() if one.should_move]
         roomy = [each for each in self._assignments if movable and each.is_open and each.room.has_any]
-        suited: dict[Hashable, set[NativeAssignment]] = {}
+        suited: dict[Hashable, list[NativeAssignment]] = {}
         for attempt in sorted(movable, key=lambda each: each.unit.began_at or 0.0):
             unit = attempt.unit
             source = attempt.assignment
             # A machine that suits none of a sweep's calls always has room, so it is ruled out only once.
             if (key := likeness(unit)) not in suited:
                 holders = [each.assignment for each in unit.attempts]
-                suited[key] = {*candidates(unit, self._assignments)[0], *holders} if roomy else set()
-            miners = [each for each in roomy if each in suited[key] and each not in awaited]
+                fitting = {*candidates(unit, self._assignments)[0], *holders} if roomy else set()
+                suited[key] = [each for each in roomy if each in fitting]
+            miners = [each for each in suited[key] if each not in awaited]
             better = self._better_miner(attempt, miners) or self._sooner_miner(attempt, awaited)
             for target, is_presumed_paid in better.items():
                 if source.is_open:
