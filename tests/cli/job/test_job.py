@@ -292,6 +292,7 @@ def test_an_orphaned_opening_may_still_be_included(journal: JobJournal, run: Run
     assert done.returncode == 0, done
     assert "it may still come" in unwrapped(done.stdout)
     assert "it may still come" in summary(opening)
+    assert "no job was opened" in summary(msgspec.structs.replace(opening, is_asking=True))
     assert "nothing was spent" in summary(view(state="closed", assignments=(), units=1, done=0))
 
 

@@ -28,7 +28,7 @@ from noria.client.job.handle import JobHandle
 from noria.client.job.settings import JobOptions
 from noria.client.job.warnings import ResultsCorrected
 from noria.market.requester.closing_report import audit_lines, refund_lines, shortfalls, void_lines
-from noria.market.requester.errors import OPENING_MAY_COME
+from noria.market.requester.errors import NOT_OPENED, OPENING_MAY_COME
 from noria.market.requester.status import JobView, confidentiality, native_lines
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
@@ -206,8 +206,8 @@ def costs(view: JobView) -> dict[str, Any]:
 def summary(view: JobView) -> str:
     """Return a one-line summary of a job's costs."""
     if view.job is None:
-        is_opening = view.state == "opening"
-        return OPENING_MAY_COME if is_opening else "no job was opened, and nothing was spent"
+        is_opening = view.state == "opening" and not view.is_asking
+        return OPENING_MAY_COME if is_opening else NOT_OPENED
     worked = sum(assignment.done > 0 for assignment in view.assignments)
     line = (
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from noria.market.requester.errors import OPENING_MAY_COME
+from noria.market.requester.errors import NOT_OPENED, OPENING_MAY_COME
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import (
     LINGERING,
@@ -24,7 +24,7 @@ def closing_lines(view: JobView) -> list[str]:
     if not view.units:
         return []
     if view.job is None and view.state == "opening":
-        return [OPENING_MAY_COME]
+        return [NOT_OPENED if view.is_asking else OPENING_MAY_COME]
     miners = sum(assignment.done > 0 for assignment in view.assignments)
     spent = short_amount(int(view.spent))
     budget = short_amount(int(view.budget))

@@ -7,6 +7,7 @@ from typing import Final
 from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 
+NOT_OPENED: Final = "no job was opened, and nothing was spent"
 OPENING_MAY_COME: Final = (
     "the transaction that opens the job is not confirmed yet, but it may still come: your next job or "
     "`noria job cancel` will then close the job and refund its budget"

@@ -413,6 +413,8 @@ class NativeJobThread(JobThread):
     def view(self) -> JobView:
         """Return the job's snapshot."""
         view = msgspec.structs.replace(super().view(), is_native=True)
-        if self._opening is not None and (problem := self._opening.problem):
-            return msgspec.structs.replace(view, problem=problem, is_asking=True)
+        # Only the runner sends the opening.
+        is_hiring = self._runner is None and view.state == "opening"
+        if self._opening is not None and (is_hiring or self._opening.problem):
+            return msgspec.structs.replace(view, problem=self._opening.problem, is_asking=True)
         return view
