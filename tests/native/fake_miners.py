@@ -305,7 +305,6 @@ async def native_job(
     journal=None,
     spool=None,
     warn=print,
-    warn_of_miners=print,
     queue=QUEUE_SECONDS,
     **options,
 ) -> AsyncIterator[World]:
@@ -321,7 +320,6 @@ async def native_job(
         spool_folder=spool,
         notices=JobNotices(
             machine=warn,
-            miners=warn_of_miners,
             waiting=lambda message: warn(message),
             budget=lambda message: warn(message),
         ),

@@ -136,7 +136,7 @@ async def test_attempts_that_continue_a_checkpoint_stay_and_count_against_no_mac
 async def test_with_one_retry_a_broken_machine_fails_no_call_and_one_message_names_it(seconds):
     warnings = []
     failing = broken(1, 4)
-    async with native_job(failing, Machine(2, 2), Machine(3, 2), warn_of_miners=warnings.append) as world:
+    async with native_job(failing, Machine(2, 2), Machine(3, 2), warn=warnings.append) as world:
         assert await sweep(world, 30, seconds, retries=1) == []
         failed = len(failing.ran)
         assert await sweep(world, 6, seconds) == []
@@ -153,7 +153,7 @@ async def test_with_one_retry_a_broken_machine_fails_no_call_and_one_message_nam
 async def test_without_retries_two_broken_machines_get_few_calls_before_any_call_has_succeeded():
     warnings = []
     machines = broken(1, 2), broken(2, 2), Machine(3, 4)
-    async with native_job(*machines, warn_of_miners=warnings.append) as world:
+    async with native_job(*machines, warn=warnings.append) as world:
         futures = [submit(world, number, 30) for number in range(50)]
         await asyncio.sleep(29)
         assert sum(each.done() for each in futures) <= 18
@@ -200,7 +200,7 @@ async def test_an_excluded_machine_is_not_asked_to_hold_room_for_the_calls_that_
 async def test_an_excluded_machine_still_gets_the_calls_that_fit_no_other():
     warnings = []
     failing = broken(1, 2)
-    async with native_job(failing, Machine(2), warn_of_miners=warnings.append) as world:
+    async with native_job(failing, Machine(2), warn=warnings.append) as world:
         await sweep(world, 20, 1, retries=1)
         assert len(warnings) == 1
         failing.fails = lambda _: False
@@ -210,9 +210,7 @@ async def test_an_excluded_machine_still_gets_the_calls_that_fit_no_other():
 @virtual
 async def test_replicas_leave_out_a_broken_machine_unless_they_need_it():
     warnings = []
-    async with native_job(
-        broken(1, 2), Machine(2), Machine(3), replicas=2, warn_of_miners=warnings.append
-    ) as world:
+    async with native_job(broken(1, 2), Machine(2), Machine(3), replicas=2, warn=warnings.append) as world:
         errors = await sweep(world, 20, 1)
         assert await sweep(world, 3, 1) == []
     assert 3 <= len(errors) <= 8
@@ -232,7 +230,7 @@ async def test_calls_that_fail_on_every_machine_leave_no_core_idle(rate):
     warnings = []
     bad = set(random.Random(1).sample(range(120), int(120 * rate)))
     machines = [Machine(number, 2, bad.__contains__) for number in (1, 2, 3)]
-    async with native_job(*machines, warn_of_miners=warnings.append) as world:
+    async with native_job(*machines, warn=warnings.append) as world:
         began = now()
         assert len(await sweep(world, 120, 2)) == len(bad)
         assert now() - began < 1.12 * 120 * 2 / 6
@@ -243,7 +241,7 @@ async def test_calls_that_fail_on_every_machine_leave_no_core_idle(rate):
 async def test_a_machine_that_meets_bad_arguments_in_a_row_soon_uses_all_its_cores_again():
     warnings = []
     unlucky = Machine(1, 8, lambda number: number < 6)
-    async with native_job(unlucky, Machine(2), warn_of_miners=warnings.append) as world:
+    async with native_job(unlucky, Machine(2), warn=warnings.append) as world:
         assert len(await sweep(world, 6, 0.01)) == 6
         futures = [submit(world, number, 100) for number in range(6, 15)]
         await asyncio.sleep(40)

@@ -24,7 +24,7 @@ class BudgetRunsOut(UserWarning):
 
 
 class MachineTrouble(UserWarning):
-    """A local failure, such as a full disk, that does not stop the job."""
+    """A failure that does not stop the job, such as a full disk here, or a machine that fails every call."""
 
 
 class JobWaits(UserWarning):

@@ -77,7 +77,7 @@ class NativeJob:
         self._spool_folder = spool_folder
         self._ask_offer = ask_offer
         kept = {unit for machine in machines.values() for unit in machine.kept}
-        self._failures = JobFailures(self.lifecycle, notices.miners)
+        self._failures = JobFailures(self.lifecycle, notices.machine)
         self._units: NativeUnitTable = NativeUnitTable(self.lifecycle, kept, self._failures)
         self._funding = NativeFunding(self.lifecycle, self._units, notices.budget)
         self._survey = survey or SoftwareSurvey()
