@@ -20,6 +20,7 @@ from noria.market.requester.machine_names import machine_name
 from noria.market.requester.machine_wish import MachineWish
 from noria.native.client.identity.calls import NativeIdentities
 from noria.operate.miner.config import keep_limits, saved_options
+from noria.operate.network.group import activity
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, InvalidOption
 from tests.client.network_world import WorldAccess, executor, world
@@ -266,6 +267,19 @@ def test_the_command_line_has_one_flag_for_a_number_and_another_for_names():
     for flags in {"on": [""]}, {"on": ["ws1"], "miners": 1}:
         with pytest.raises(BadArgument, match=r"^--on"):
             miners(**flags)
+
+
+async def test_an_owner_learns_who_else_has_its_machines_name(group, monkeypatch):
+    monkeypatch.setattr(activity, "ask_machines", group.ask)
+    monkeypatch.setattr(activity, "read_members", directory.read_members)
+    own = key_of(1)
+    group.names[own.address] = "WS2"
+    access = SimpleNamespace(genesis_root=b"root")
+    assert await activity.read_namesakes(access, own, "WS2") == [B]
+    group.names[B] = ASLEEP
+    assert await activity.read_namesakes(access, own, "WS2") == [B]
+    group.names[own.address] = "ws4"
+    assert await activity.read_namesakes(access, own, "ws4") == []
 
 
 def test_an_owners_name_and_labels_are_checked_and_last_until_they_are_removed(tmp_path):

@@ -187,6 +187,8 @@ def _up_member(
     output = operating.up(folder, member, foreground=foreground, as_json=as_json)
     if not foreground:
         name_detached_work(folder)
+        if name := settings.get("machine_name"):
+            asyncio.run(operating.warn_of_taken_name(folder, member, name))
     return output
 
 

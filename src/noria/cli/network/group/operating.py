@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -12,9 +13,12 @@ from noria.cli.network.output import printer
 from noria.cli.shared.confirmation import announce_step
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import CliOutput, warn
+from noria.market.requester.machine_names import short_address
 from noria.operate.miner.config import describe_saved
+from noria.operate.miner.folder import read_account
 from noria.operate.miner.settings import unread_variables
 from noria.operate.network.group import process
+from noria.operate.network.group.activity import read_namesakes
 from noria.operate.network.group.folder import (
     Member,
     command_for,
@@ -24,7 +28,7 @@ from noria.operate.network.group.folder import (
 from noria.operate.network.group.gateway import GATEWAY_VARIABLES
 from noria.operate.network.group.leaving import describe_loss, remove_member
 from noria.operate.network.stopping import BeforeStop, at_once
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.system.keyboard import ask_yes_or_no
 from noria.primitives.text import one_line
 
@@ -53,6 +57,17 @@ def up(folder: Path, member: Member, *, foreground: bool, as_json: bool) -> CliO
         "autostart": node.autostart.name.lower(),
     }
     return CliOutput("", values)
+
+
+async def warn_of_taken_name(folder: Path, member: Member, name: str) -> None:
+    """Warn if another member has this machine's new name. Without an answer, jobs still refuse the name."""
+    with suppress(Error):
+        async with connected(member.url) as access:
+            if others := await read_namesakes(access, read_account(folder), name):
+                warn(
+                    f"the machine {short_address(others[0])} is called {name} too, so jobs cannot choose "
+                    "either by that name: choose another with --machine-name"
+                )
 
 
 def down(

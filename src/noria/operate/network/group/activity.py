@@ -90,6 +90,14 @@ async def read_names(access: ChainAccess, key: PrivateKey, folder: Path) -> dict
     return found
 
 
+async def read_namesakes(access: ChainAccess, key: PrivateKey, name: str) -> list[Address]:
+    """Return the members that are known by a machine's name, apart from the miner with this `key`."""
+    answers = await ask_machines(access, key, NAMES_SECONDS)
+    members = GroupNames(access.genesis_root, answers, await read_members(access)).members
+    named = [miner for miner, known in members.items() if known.name == name.casefold()]
+    return [miner for miner in named if miner != key.address]
+
+
 def job_rows(jobs: Sequence[JobActivity], people: Mapping[bytes, str]) -> list[dict[str, Any]]:
     """Return jobs for the output, ordered by person. A name holds only printable characters."""
     rows: list[dict[str, Any]] = [
