@@ -115,7 +115,7 @@ def test_a_detached_command_is_collected_as_it_would_have_run(monkeypatch):
     left = detach_lines("bad", "a", "b")
     assert (left.returncode, left.stdout) == (0, ""), left
     assert "You can leave" in left.stderr
-    assert f"Run the command again, or `noria job collect {Path.cwd() / 'out'}`" in left.stderr
+    assert left.stderr.count(f"Run the command again, or `noria job collect {Path.cwd() / 'out'}`") == 1
     assert_one_line_error(noria("job", "collect", "out"), 1, "3 open lines", "--wait")
     assert_one_line_error(detach_lines("bad", "a", "b", detach=()), 2, "3 prepaid calls", "add --detach")
     Path("greeting.txt").write_text("goodbye")

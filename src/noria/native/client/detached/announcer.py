@@ -57,14 +57,21 @@ class LeaveAnnouncer:
             self._pause_seconds *= 2
             self._explain(view.job, held.obstacle)
 
+    def has_announced(self, job: int | None) -> bool:
+        """Return whether the latest words were that the user can leave this job, and how to collect it."""
+        return self._announced is not None and self._announced[0] == job
+
     def _explain(self, job: int | None, obstacle: str) -> None:
         self._explained = obstacle
         self._quiet_since = self._clock()
         self._write(f"job {job}: do not leave yet: {obstacle}")
 
 
-def parting_line(view: JobView, abandoned: int, *, has_expired: bool = False) -> str:
-    """Say what goes on without the client, and how many calls do not. Return nothing for a closed job."""
+def parting_line(view: JobView, abandoned: int, *, has_expired: bool = False, is_told: bool = False) -> str:
+    """Say what goes on without the client, and how many calls do not. Return nothing for a closed job.
+
+    If the user `is_told` already how to collect the results, that is left out.
+    """
     held = view.detached
     if held is None or not held.calls:
         return ""
@@ -73,4 +80,5 @@ def parting_line(view: JobView, abandoned: int, *, has_expired: bool = False) ->
     unplaced = abandoned + held.waiting
     rest = f" {unplaced:,} further calls wait for the {held.origin}." if unplaced else ""
     summary = describe_calls_and_prepayment(held)
-    return f"job {view.job} goes on: {summary}.{rest} {describe_how_to_collect(view.job, held)}"
+    advice = "" if is_told else f" {describe_how_to_collect(view.job, held)}"
+    return f"job {view.job} goes on: {summary}.{rest}{advice}"

@@ -312,6 +312,10 @@ class DetachedThread(NativeJobThread):
             self._folder.flush()
 
     def _say_goodbye(self) -> None:
-        job = self._detached.job
-        if job and (line := parting_line(self.view(), job.abandoned, has_expired=job.has_expired)):
+        if (job := self._detached.job) is None:
+            return
+        view = self.view()
+        # A command leaves right after the announcement. In a script, that may be hours and pages ago.
+        is_told = self._output_dir is not None and self._announcer.has_announced(view.job)
+        if line := parting_line(view, job.abandoned, has_expired=job.has_expired, is_told=is_told):
             say(line)
