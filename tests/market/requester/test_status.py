@@ -3,8 +3,10 @@
 import msgspec
 import pytest
 
+from noria.market.messages import CORES_RESERVED
 from noria.market.requester.closing_report import audit_lines
-from noria.market.requester.status import AssignmentView, JobView, explain
+from noria.market.requester.status import AssignmentView, JobView, as_prose, explain
+from noria.market.requester.waits import WaitView
 
 WHO = "0x52908400098527886E0F7030069857D2E4169EE7"
 VIEW = JobView(
@@ -32,6 +34,17 @@ def names(view: JobView) -> list[str]:
 
 def with_assignments(*assignments: AssignmentView, **changes: object) -> JobView:
     return msgspec.structs.replace(VIEW, assignments=assignments, **changes)
+
+
+def test_a_waiting_calls_reason_replaces_the_vaguer_lines() -> None:
+    holder = msgspec.structs.replace(READY, ordered=1, running=0, queued=1, note=CORES_RESERVED)
+    view = with_assignments(holder, holder, done=9)
+    assert {"note", "holds-units"} <= set(names(view))
+    assert "\n" not in as_prose(explain(view))
+    assert f"says: {CORES_RESERVED}. Miner" in as_prose(explain(view))
+    explained = names(msgspec.structs.replace(view, waits=(WaitView("cores", 1, ("ws1",)),)))
+    assert "waiting" in explained
+    assert {"note", "holds-units"}.isdisjoint(explained)
 
 
 def test_the_miner_that_holds_the_last_unit_is_named() -> None:

@@ -172,6 +172,7 @@ async def locate(
                     recall_names(access.genesis_root)
                     raise BadArgument(
                         f"you have no job {number}: it belongs to {person_name(found.job.requester)}. "
+                        "In a group, `noria status` shows which of its calls run, and why others wait. "
                         f"To end its calls on a machine of yours, run `noria miner end-job {number}` there"
                     )
     return stored or find_job(journal, number)

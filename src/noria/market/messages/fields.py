@@ -77,6 +77,8 @@ NO_ROOM: Final = "no-room"
 """The name of a refusal if the assignment's units and results leave no room for a folder. Try again later."""
 DISK_FULL: Final = "this miner's disk is full"
 """The text of a refusal ``busy`` that only the owner can end. The protocol has no other sign for it."""
+CORES_RESERVED: Final = "native calls reserve this miner's cores"
+"""A miner's note while a job's units wait for room."""
 FOLDER_REFUSED: Final = "folder-refused"
 """The name of a refusal if this miner will never take the folder in this job. Choose another miner."""
 

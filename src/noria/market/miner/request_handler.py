@@ -18,6 +18,7 @@ from noria.bindings.typed_data import signer_of
 from noria.market.compression import deflate_if_smaller, inflate
 from noria.market.messages import (
     CONFIDENTIAL_DETAILS,
+    CORES_RESERVED,
     FOLDER_REFUSED,
     KEY_MISSING,
     NOT_MEMBER,
@@ -587,7 +588,7 @@ class WorkRequestHandler:
             if assignment.may_begin() and host.load:
                 # The other call's own note would show a stranger its packages.
                 cause = ", and one waits for an installation or a GPU" if host.is_preparing else ""
-                return f"native calls reserve this miner's cores{cause}"
+                return CORES_RESERVED + cause
         if assignment.queued and assignment.abandoned >= UNRELEASED_MAX:
             return f"{assignment.abandoned} units were cancelled after starting: new units are delayed"
         return ""

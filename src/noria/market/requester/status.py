@@ -10,6 +10,7 @@ import msgspec
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.bindings.market.values import ASSIGN_AFTER_BLOCKS, ASSIGN_WITHIN_BLOCKS
+from noria.market.messages import CORES_RESERVED
 from noria.market.requester.assignment.relay_limits import RELAYED_BLOB_BYTES_MAX, RELAYED_UNITS_MAX
 from noria.market.requester.detached_view import (
     DetachedView,
@@ -313,6 +314,12 @@ def explain(view: JobView) -> Explanation:
     return Explanation(_summary(view), tuple(_reasons(view)))
 
 
+def as_prose(explanation: Explanation) -> str:
+    """Return an explanation's sentences in one line, for a warning."""
+    sentences = [explanation.summary, *(reason.message for reason in explanation.reasons)]
+    return " ".join(each if each.endswith(".") else f"{each}." for each in sentences)
+
+
 def progress_note(view: JobView) -> str:
     """Return a status text for the progress bar; empty once results arrive and little data moves."""
     if view.state == "assigning" or view.is_asking:
@@ -474,7 +481,7 @@ def _while_running(view: JobView) -> Iterator[Reason]:
         yield Reason("all-busy", "All miners are busy with other jobs: the units wait in their queues.")
     if not view.units or view.done + view.failed + view.stopped >= view.units:
         yield Reason("idle", "Nothing is left to do: the job waits for more calls, or to be closed.")
-    else:
+    elif not view.waits:
         yield from _last_units(view)
 
 
@@ -531,7 +538,9 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason
         yield Reason("no-room", f"{miner} has no room for further files until some of its units end.")
     if assignment.files_problem:
         yield Reason("no-files", f"{miner} is passed over for files: {assignment.files_problem}.")
-    if assignment.note and view.done < view.units:
+    # The reasons of the waiting calls say the same in more detail.
+    is_explained = bool(view.waits) and assignment.note == CORES_RESERVED
+    if assignment.note and view.done < view.units and not is_explained:
         yield Reason("note", f"{miner} says: {assignment.note}")
     if assignment.silent_seconds > SILENT_SECONDS and assignment.ordered:
         yield Reason("slow", f"{miner} has not answered for {assignment.silent_seconds:.0f} seconds.")

@@ -179,7 +179,7 @@ class Sleepers:
         text = f"{subject} fits no machine that is awake, so it waits up to {limit} for {names}"
         if not all(each.is_sure for each in machines):
             text += ". It may not fit there either: check its command and its size"
-        return f"{text}. Wake the machine, or cancel the call; `patience` limits the wait"
+        return f"{text}. Wake the machine, or cancel the call. In Python, `patience` limits the wait"
 
 
 def name_sleepers(miners: Sequence[Address]) -> str:

@@ -11,7 +11,7 @@ from noria.market.requester.errors import JobStalled
 from noria.market.requester.job import PAUSED
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import JobNotices
-from noria.market.requester.status import JobView, explain, rough_duration
+from noria.market.requester.status import JobView, as_prose, explain, rough_duration
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.units import LOOKAHEAD_UNITS, NativeUnitTable
@@ -139,7 +139,7 @@ class NativeWatchdog:
         elif self._waited.seconds - self._waited.explained > WARN_SECONDS or (
             assignments and all(each.outbox.has_full_disk for each in assignments)
         ):
-            self._warn_once(self._notices.waiting, str(explain(self._view())))
+            self._warn_once(self._notices.waiting, as_prose(explain(self._view())))
 
     def _awaits_sleeper(self) -> bool:
         """Return whether a call of a group's job fits a machine that is away, as over a weekend.
