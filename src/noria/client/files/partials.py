@@ -9,8 +9,9 @@ import re
 import time
 from contextlib import suppress
 from functools import cache
-from pathlib import Path
 from typing import Final
+
+from noria.primitives.system.identity import UNKNOWN, this_machine
 
 ABANDONED_SECONDS: Final = 3600
 """A partial file that has not grown for so long is a killed run's. No write or flush takes this time."""
@@ -32,7 +33,8 @@ def remove_abandoned(folder: int) -> None:
 
 def _is_orphan(name: str) -> bool:
     """Return whether a file's writer has certainly ended, or raise `OSError` if it is another user's."""
-    if (owner := _OWNER.fullmatch(name)) and owner[1] == _scope():
+    owner = _OWNER.fullmatch(name)
+    if owner and owner[1] == _scope() and not this_machine().endswith(UNKNOWN):
         try:
             os.kill(int(owner[2]), 0)
         except ProcessLookupError:
@@ -43,8 +45,4 @@ def _is_orphan(name: str) -> bool:
 @cache
 def _scope() -> str:
     """Return where this process's id has its meaning. Other machines and containers may share the disk."""
-    scope = os.uname().nodename
-    with suppress(OSError):
-        scope += Path("/proc/sys/kernel/random/boot_id").read_text()
-        scope += str(Path("/proc/self/ns/pid").readlink())
-    return hashlib.sha256(os.fsencode(scope)).hexdigest()[:12]
+    return hashlib.sha256(os.fsencode(this_machine())).hexdigest()[:12]
