@@ -95,8 +95,8 @@ async def test_a_later_call_goes_only_to_a_miner_that_fits_it():
         fits, too_large = await world.run(call_of(cores=4), call_of(cores=8, memory=65 * GIB))
     assert miner_of(fits) == large.address
     assert isinstance(too_large.error, NoMachine)
-    assert "has 1 of 8 cores" in str(too_large.error)
-    assert "has 4 of 8 cores, has 65,536 of 66,560 MiB of memory" in str(too_large.error)
+    assert "has 1 core (needed: 8)" in str(too_large.error)
+    assert "has 4 cores (needed: 8), has 65,536 MiB of memory (needed: 66,560)" in str(too_large.error)
 
 
 @virtual

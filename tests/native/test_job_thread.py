@@ -55,7 +55,7 @@ def run(thread, call):
     [
         (replace(CALL, command=("no-such-program",)), {}, NoMachine, "lacks the command 'no-such-program'"),
         (replace(CALL, command=(), python="3.2"), {}, NoMachine, r"lacks Python 3\.2 \(it has 3\."),
-        (replace(CALL, cores=999, memory_bytes=1 << 50), {}, NoMachine, "of 999 cores, has .* MiB of memory"),
+        (replace(CALL, cores=999, memory_bytes=1 << 50), {}, NoMachine, "needed: 999., has .* MiB of memory"),
         (CALL, {"max_price": 1}, NoMachine, "is above the maximum price"),
         (CALL, {"replicas": 2}, NoMachine, "fewer than 2 miners"),
         (CALL, {"miners": [bytes(20)]}, NoMachine, "is without a bond"),

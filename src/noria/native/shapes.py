@@ -7,6 +7,7 @@ from typing import Final
 
 from noria.market.messages import NativeOffer, Shape
 from noria.native.calls import Call
+from noria.primitives.formatting import count_of
 
 TRANSFER_SECONDS: Final = 60
 """The time that a machine sets aside for a call's files and checkpoint, which its time limit leaves out."""
@@ -65,11 +66,12 @@ def shortfalls(shape: Shape, call: Call) -> list[str]:
     """Return all that one machine has too little of for a call."""
     found = []
     if call.cores > shape.cores:
-        found.append(f"has {shape.cores} of {call.cores} cores")
+        found.append(f"has {count_of(shape.cores, 'core')} (needed: {call.cores})")
     if call.memory_bytes > shape.memory_bytes:
         found.append(too_little(shape.memory_bytes, call.memory_bytes, "memory"))
     if call.gpus > len(shape.gpus):
-        found.append(f"has {len(shape.gpus)} of {call.gpus} GPUs (its owner offers them with --gpus)")
+        gpus = count_of(len(shape.gpus), "GPU")
+        found.append(f"has {gpus} (needed: {call.gpus}; its owner offers them with --gpus)")
     elif call.gpus and (size := sorted(shape.gpus)[-call.gpus]) < call.gpu_memory_bytes:
         found.append(too_little(size, call.gpu_memory_bytes, "GPU memory"))
     if 0 < shape.seconds < call.seconds:
@@ -79,4 +81,4 @@ def shortfalls(shape: Shape, call: Call) -> list[str]:
 
 def too_little(offered: int, needed: int, name: str) -> str:
     """Say that a machine has too few bytes of something."""
-    return f"has {offered >> 20:,} of {-(-needed >> 20):,} MiB of {name}"
+    return f"has {offered >> 20:,} MiB of {name} (needed: {-(-needed >> 20):,})"

@@ -23,8 +23,8 @@ JOBS = dict.fromkeys(("wide-n1", "wide-n2", "wide-n3"), "wide")
         ({"seconds": 14221}, "allows a time limit of 14,220 s, not 14,221 s"),
         ({"seconds": 14220, "python": PYTHON, "packages": ("a==1",)}, "13,980 s, not 14,220 s"),
         ({"cores": 32, "seconds": 7200}, "3,420 s, not 7,200 s"),
-        ({"cores": 33}, "has 32 of 33 cores"),
-        ({"gpus": 1}, "has 0 of 1 GPUs"),
+        ({"cores": 33}, "has 32 cores (needed: 33)"),
+        ({"gpus": 1}, "has 0 GPUs (needed: 1;"),
         ({"python": "3.39"}, "has no Python 3.39"),
         ({"command": ("blender",)}, "has no command 'blender'"),
     ],
@@ -52,7 +52,7 @@ def test_an_absent_agent_counts_for_a_day_also_after_a_restart(tmp_path):
     roster = MachineRoster(tmp_path / "roster", {}, clock)
     assert not unfit_reason(places(roster), a_call(cores=8))
     clock.advance(1000)
-    assert unfit_reason(places(roster), a_call(cores=8)) == "has 4 of 8 cores"
+    assert unfit_reason(places(roster), a_call(cores=8)) == "has 4 cores (needed: 8)"
     clock.advance(REMEMBER_SECONDS)
     assert unfit_reason(places(roster), a_call()) == NO_MACHINE
 

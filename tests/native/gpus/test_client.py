@@ -87,7 +87,7 @@ async def test_calls_go_to_free_gpus_that_are_large_and_cheap_enough():
         assert [(len(each.begun), each.most_running) for each in miners] == [(0, 0), (2, 1), (2, 1), (0, 0)]
         (cheap,) = await world.run(call_of(**large | {"gpu_cores": 1}))
         assert isinstance(cheap.error, NoMachine)
-        assert "has 0 of 1 GPUs" in str(cheap.error)
+        assert "has 0 GPUs (needed: 1;" in str(cheap.error)
         assert "17 cores for a GPU, not 1" in str(cheap.error)
     assert machine_seconds(call_of(**large), miners[1].machine) == 60
 

@@ -40,7 +40,7 @@ async def test_only_a_client_that_asks_gets_the_new_fields(world):
 def test_one_machine_must_have_everything():
     shapes = Shape(64, GIB), Shape(4, GIB, (GIB,), 60)
     assert not shape_lack(shapes, Call(64, GIB, 61, b""))
-    assert shape_lack(shapes, Call(8, GIB, 1, b"", gpus=1)) == "has 4 of 8 cores"
+    assert shape_lack(shapes, Call(8, GIB, 1, b"", gpus=1)) == "has 4 cores (needed: 8)"
     assert "60 s, not 61 s" in shape_lack(shapes, Call(1, GIB, 61, b"", gpus=1))
 
 

@@ -241,7 +241,7 @@ async def test_calls_that_wait_for_a_sleeper_hold_back_no_other_call_or_error(is
         await (huge := job.submit(1, cores=3)).ended.wait()
         await (small := job.submit(1)).ended.wait()
 
-        assert "ws2 is asleep or unreachable, and as last seen, it has 2 of 3 cores" in str(huge.error)
+        assert "ws2 is asleep or unreachable, and as last seen, it has 2 cores (needed: 3)" in str(huge.error)
         assert small.error is None
         assert now() - huge.submitted_at < 15
         assert not any(call.ended.is_set() for call in waiting)

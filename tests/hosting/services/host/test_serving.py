@@ -212,7 +212,7 @@ async def test_failures_are_told_and_tried_again(tmp_path, monkeypatch):
             return (await group.call(body, wire.Consent, group.members()[1], name="other")).refusal
 
         assert await consent() == ""
-        assert "512 of 513 MiB" in await consent(memory_bytes=513 << 20)
+        assert "512 MiB of memory (needed: 513)" in await consent(memory_bytes=513 << 20)
         assert "no Python 3.99" in await consent(python="3.99")
         assert "2 of 3 cores" in await consent(cores=3)
         assert "no command 'absent'" in await consent(command=("absent",))
