@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, Project, read_project
+from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, NO_SLURM, Project, read_project
 from noria.operate.submitted.sending import ScriptOptions
 from noria.primitives.errors import BadArgument
 
@@ -65,7 +67,14 @@ def test_the_repository_s_rules_count_unless_they_list_the_whole_folder(tmp_path
         ({"id": KEY}, ["main.py"], "private key"),
         ({"tmp/a": ""}, ["main.py"], "list it in .gitignore"),
         ({".gitignore": "main.py"}, ["main.py"], "--files main.py"),
-        ({}, ["other.py"], "other.py"),
+        ({}, ["other.py"], "other.py does not exist in"),
+        ({}, ["python", "-u", "other.py"], "other.py does not exist in"),
+        ({".hidden/a.sh": ""}, [".hidden/a.sh"], "would not be sent"),
+        ({}, ["sh main.py"], "separate its words"),
+        ({}, ["SEED=1", "main.py"], "--env"),
+        ({"notes.txt": "a"}, ["./notes.txt"], "no #! line"),
+        ({"main.py": 'print("a"'}, ["main.py"], "syntax error.*line 1"),
+        ({"main.py": "return"}, ["python3", "-u", "main.py"], "syntax error"),
         ({"main.py": "import no_such_package"}, ["main.py"], "no_such_package"),
     ],
 )
@@ -83,7 +92,9 @@ def test_the_home_folder_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 def test_imports_become_packages_and_a_missing_resume_warns(tmp_path: Path) -> None:
-    found = project(tmp_path, {"main.py": "import noria\nimport helper\n", "helper.py": "import xlrd\n"})
+    found = project(
+        tmp_path, {"main.py": "from noria import Executor\nimport helper\n", "helper.py": "import xlrd\n"}
+    )
     assert [pin.partition("==")[0] for pin in found.packages] == ["xlrd"]
     assert found.warnings == [NO_RESUME]
 
@@ -109,3 +120,76 @@ def test_a_wrong_option_is_named(budget: str | None, time_limit: str, memory: st
 def test_a_script_that_leaves_its_calls_is_warned(tmp_path: Path) -> None:
     code = "from noria import NativeExecutor\nNativeExecutor(resume='sweep', detach='1d').leave()\n"
     assert project(tmp_path, {"main.py": code}).warnings == [NO_LEAVING]
+
+
+@pytest.mark.parametrize(
+    ("name", "line", "start", "program"),
+    [
+        ("a.sh", "#!/bin/bash -e", ["/bin/bash", "-e"], ""),
+        ("a.sh", "#!/usr/bin/env zsh", ["zsh"], "zsh"),
+        ("a.sh", "", ["bash"], "bash"),
+        ("my run.py", "", ["python3"], ""),
+        ("a.py", "#!/home/ada/env/bin/python -O", ["python3", "-O"], ""),
+        ("a.py", "#!/usr/bin/env -S python3 -W 'ignore:a b'", ["python3", "-W", "ignore:a b"], ""),
+        ("analyse", "#!/usr/bin/env Rscript", ["Rscript"], "Rscript"),
+    ],
+)
+def test_the_first_line_chooses_the_interpreter(
+    tmp_path: Path, name: str, line: str, start: list[str], program: str
+) -> None:
+    for word in name, f"./{name}", str(tmp_path / name):
+        found = project(tmp_path, {name: f"{line}\n"}, [word, "a b", "|", "new.py"])
+        assert (found.command, found.program) == ((*start, name, "a b", "|", "new.py"), program)
+
+
+@pytest.mark.parametrize("line", ["#!/bin/bash", "#!/usr/bin/env bash", ""])
+def test_a_script_for_bash_prints_what_it_does_at_home(tmp_path: Path, line: str) -> None:
+    found = project(tmp_path, {"loop.sh": f"{line}\necho {{1..3}}\n"}, ["./loop.sh"])
+    assert subprocess.check_output(found.command, cwd=tmp_path) == b"1 2 3\n"
+    assert found.warnings == []
+
+
+def test_a_compiled_program_runs_by_itself(tmp_path: Path) -> None:
+    shutil.copy("/bin/echo", tmp_path / "my tool")
+    found = project(tmp_path, {}, ["./my tool", "a"])
+    assert (found.command, found.program) == (("./my tool", "a"), "")
+
+
+def test_a_python_script_without_a_suffix_gets_its_packages(tmp_path: Path) -> None:
+    found = project(tmp_path, {"sweep": "#!/usr/bin/env python3\nimport xlrd\n"}, ["./sweep"])
+    assert [pin.partition("==")[0] for pin in found.packages] == ["xlrd"]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.py", "import os\nos.environ.get('SEED', 'HOME'), os.getenv('UNSET')"),
+        ("a.sh", "cd $PWD/${SEED:-0}"),
+    ],
+)
+def test_a_variable_is_sent_or_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, text: str
+) -> None:
+    monkeypatch.setenv("SEED", "42")
+    [warning] = project(tmp_path, {name: text}, [name]).warnings
+    assert warning.endswith("does not get: SEED. Send each that it needs, as with --env SEED")
+    found = read_project(tmp_path, [name], (), (), ["SEED", "MODE=a=b", "EMPTY="])
+    assert (found.variables, found.warnings) == ({"SEED": "42", "MODE": "a=b", "EMPTY": ""}, [])
+
+
+@pytest.mark.parametrize("entry", ["NOT_SET_HERE", "PATH", "NORIA_NODE=secret", "=secret", "A=secret\udc80"])
+def test_a_wrong_variable_is_refused_without_its_value(tmp_path: Path, entry: str) -> None:
+    with pytest.raises(BadArgument, match="--env") as caught:
+        read_project(tmp_path, ["true"], (), (), [entry])
+    assert "secret" not in str(caught.value)
+
+
+def test_slurm_s_lines_are_named_and_joblib_is_not_told_to_resume(tmp_path: Path) -> None:
+    content = {"main.py": "import noria.joblib\n", "job.sh": "#!/bin/sh\n#SBATCH --time 10\n"}
+    assert project(tmp_path, content, ["job.sh"]).warnings == [f"job.sh {NO_SLURM}"]
+
+
+def test_a_link_out_of_the_folder_has_a_remedy_for_scripts(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to("/bin/sh")
+    with pytest.raises(BadArgument, match="Remedy: copy its target into the folder; or list"):
+        project(tmp_path, {})

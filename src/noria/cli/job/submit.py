@@ -22,7 +22,7 @@ app = typer.Typer()
     examples=[
         "noria job submit sweep.py 1000",
         "noria job submit --on ws1 --time-limit 12h --files data sweep.py --seed 7",
-        "noria job submit sh steps.sh",
+        "noria job submit --env SEED=7 ./steps.sh",
     ],
     context_settings={"allow_interspersed_args": False},
 )
@@ -63,6 +63,12 @@ async def submit(
         list[str] | None,
         typer.Option(metavar="PATH", help="Send this path although .gitignore lists it, or hidden://NAME."),
     ] = None,
+    env: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME[=VALUE]", help="Give the script this variable, by default with its value here."
+        ),
+    ] = None,
     node: NodeOption = None,
 ) -> CliOutput:
     """Run a script on a member of your group, so that this machine can leave.
@@ -72,12 +78,15 @@ async def submit(
     """
     from noria.cli.job.submitted import farewell
     from noria.client.wallet import open_wallet
+    from noria.native.client.commands.slurm_advice import SlurmLinesIgnored
     from noria.operate.submitted.project import read_project
     from noria.operate.submitted.sending import ScriptOptions, Submission
 
     warnings.showwarning = show_warning
+    # That advice is for calls. The project has its own, which comes before any money moves.
+    warnings.simplefilter("ignore", SlurmLinesIgnored)
     submission = Submission(ScriptOptions.parse(on, budget, time_limit, memory), note, warn)
-    project = read_project(Path.cwd(), argv, files or (), comma_separated(packages))
+    project = read_project(Path.cwd(), argv, files or (), comma_separated(packages), env or ())
     for line in project.lines:
         note(line)
     for line in project.warnings:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -16,14 +16,16 @@ from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
 from noria.client.files.snapshot import RESERVED, hash_trees, source_of
-from noria.client.files.spellings import real_path
-from noria.client.files.trees import Tree, amount_of, scan
+from noria.client.files.trees import LINK_LEAVES, Tree, amount_of, scan
 from noria.hosting.client.ignored import IgnoredPaths
-from noria.hosting.services.client.packages import choose_packages
-from noria.hosting.services.client.programs import ServiceCommandReader, own_path
+from noria.hosting.services.client.packages import ChosenPackages, choose_packages
+from noria.hosting.services.client.programs import ServiceCommand, ServiceCommandReader
 from noria.hosting.version import CannotHost
 from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.client.commands.sbatch import read_request
 from noria.native.client.mirror import mirrored_folder
+from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
+from noria.operate.submitted.variables import missed_variables, parse_variables
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
@@ -31,17 +33,22 @@ from noria.work.functions import CannotTravel
 from noria.work.units.ids import BlobId, blob_id
 
 CACHE: Final = "__pycache__"
-CODE_SUFFIXES: Final = (".py", ".ipynb", ".sh")
 CODE_BYTES_MAX: Final = 16 << 20
 """A larger file is data, and is not searched for imports."""
 NAMES_SHOWN: Final = 8
 RESUMES: Final = re.compile(rb"""\bresume\s*=(?!=)|["']resume["']\s*:|--output-dir\b""")
+MAY_RESUME: Final = re.compile(rb"(?s)\A(?=.*noria).*(?:Executor|Pool|job\s+run)\b")
+"""Matches code with calls that could be saved. The backend of joblib saves none."""
 NO_RESUME: Final = (
     "the code seems to have no resume=: if its machine restarts, the script starts again from the top, and "
     'repeats and pays all its calls. Give its executors a folder, such as resume="sweep"'
 )
 NO_LEAVING: Final = (
     "a submitted script's calls end with it, so an executor's leave() fails there: read the results"
+)
+NO_SLURM: Final = (
+    "has #SBATCH lines, which Noria ignores: it runs once, pays for one core, and has the --time-limit and "
+    "--memory of `submit`. For an array, GPUs or more cores, use `noria job run --native --detach`"
 )
 
 
@@ -55,6 +62,8 @@ class Project:
         The files' times and execute bits.
     program
         The program that the host itself must have; empty if Python or the packages bring it.
+    variables
+        The environment variables that the script gets.
     lines, warnings
         What the user should know before the folder leaves.
     """
@@ -65,6 +74,7 @@ class Project:
     command: tuple[str, ...]
     program: str
     packages: tuple[str, ...]
+    variables: dict[str, str] = field(repr=False)
     lines: list[str]
     warnings: list[str]
 
@@ -81,7 +91,9 @@ def places_of(base: Path) -> WrittenPlaces:
         raise BadArgument(f"the script's folder {base} {problem}") from error
 
 
-def read_project(base: Path, argv: Sequence[str], files: Sequence[str], packages: Sequence[str]) -> Project:
+def read_project(
+    base: Path, argv: Sequence[str], files: Sequence[str], packages: Sequence[str], env: Sequence[str] = ()
+) -> Project:
     """List and hash the real folder `base`. `files` names what is sent although it is ignored or hidden.
 
     Raises
@@ -90,38 +102,35 @@ def read_project(base: Path, argv: Sequence[str], files: Sequence[str], packages
         If the folder holds a key or is too large, or if the command cannot work on a member.
     """
     places_of(base)
+    variables = parse_variables(env)
     try:
         tree, left_out = _list(base, files)
         hash_trees([tree], lambda _done, _total: None)
         source = source_of({"": tree}, FOLDER_BYTES_MAX)
     except CannotTravel as error:
+        remedy = "copy its target into the folder" if error.reason == LINK_LEAVES else error.remedy
         raise BadArgument(
-            f"cannot send {error.what}: {error.reason}. Remedy: {error.remedy}; or list it in .gitignore"
+            f"cannot send {error.what}: {error.reason}. Remedy: {remedy}; or list it in .gitignore"
         ) from error
-    if argv and argv[0].endswith(CODE_SUFFIXES) and own_path(argv[0]) in left_out:
+    if argv[0].endswith(CODE_SUFFIXES) and path_in(base, argv[0]) in left_out:
         raise BadArgument(f".gitignore lists {argv[0]}: send it with --files {argv[0]}")
-    code = _code_of(tree, argv)
-    # A jail has Noria as a module, but not its program.
-    words = ["python", "-m", "noria.cli.main", *argv[1:]] if argv[0] == "noria" else list(argv)
-    with bad_argument(CannotHost):
-        command = ServiceCommandReader(code).read([_relative(words[0], base), *words[1:]])
-        chosen = choose_packages(base, code, [command], packages, has_noria=True)
+    code = _code_of(tree, {path_in(base, word) for word in argv[:2]})
+    command = read_command(base, argv, code)
+    needs, chosen = _needs_of(base, code, command, packages)
     program, *arguments = command.words
     # Python looks for modules beside the script.
-    script = next((own_path(word) for word in arguments[:2] if own_path(word) in command.scripts), "")
-    modules = {posixpath.join(posixpath.dirname(script), name): data for name, data in chosen.files.items()}
-    warnings = [line.removeprefix("warning: ") for line in [*chosen.lines, command.warning] if _warns(line)]
-    if not any(map(RESUMES.search, [*code.values(), *chosen.files.values(), *map(os.fsencode, argv)])):
-        warnings.append(NO_RESUME)
-    if any(b"detach" in text and b".leave(" in text for text in code.values()):
-        warnings.append(NO_LEAVING)
+    folder = posixpath.dirname(command.script)
+    modules = {posixpath.join(folder, name): data for name, data in chosen.files.items()}
+    warnings = [line.removeprefix("warning: ") for line in [*chosen.lines, needs.warning] if _warns(line)]
+    warnings += _code_warnings({**chosen.files, **code}, command, variables)
     return Project(
         base=base,
         source=_with_modules(source, modules),
         details=details_of({"": tree}),
         command=("python3" if program == "python" else program, *arguments),
-        program=program if command.is_foreign and "/" not in program else "",
+        program=program if needs.is_foreign and "/" not in program else "",
         packages=chosen.pins,
+        variables=variables,
         lines=[*_describe(base, tree, left_out), *(line for line in chosen.lines if not _warns(line))],
         warnings=warnings,
     )
@@ -137,10 +146,38 @@ def _warns(line: str) -> bool:
     return line.startswith("warning: ")
 
 
-def _relative(word: str, base: Path) -> str:
-    """Shorten a script's absolute name, which shells and editors like to give."""
-    path = real_path(word)
-    return str(path.relative_to(base)) if word.endswith(CODE_SUFFIXES) and base in path.parents else word
+def _needs_of(
+    base: Path, code: Mapping[str, bytes], command: ScriptCommand, packages: Sequence[str]
+) -> tuple[ServiceCommand, ChosenPackages]:
+    """Find the command's program and packages, as for a service."""
+    with bad_argument(CannotHost):
+        needs = ServiceCommandReader(code).analyse(command.words)
+        if command.script and command.words[0] == "python":
+            # Only a file with this suffix is searched for imports.
+            name = command.script.removesuffix(".py") + ".py"
+            code = {name: code[command.script], **code}
+            needs.scripts.add(name)
+        return needs, choose_packages(base, code, [needs], packages, has_noria=True)
+
+
+def _code_warnings(
+    code: Mapping[str, bytes], command: ScriptCommand, variables: Mapping[str, str]
+) -> list[str]:
+    """Say what would go otherwise than at home."""
+    texts = {**code, "the command": " ".join(command.words).encode()}
+    warnings = []
+    if missed := missed_variables(texts, variables):
+        warnings.append(
+            f"the code names variables that are set here, but that the script does not get: "
+            f"{some_names(missed)}. Send each that it needs, as with --env {missed[0]}"
+        )
+    if command.script and read_request(code[command.script].decode(errors="replace")) is not None:
+        warnings.append(f"{command.script} {NO_SLURM}")
+    if any(map(MAY_RESUME.match, texts.values())) and not any(map(RESUMES.search, texts.values())):
+        warnings.append(NO_RESUME)
+    if any(b"detach" in text and b".leave(" in text for text in code.values()):
+        warnings.append(NO_LEAVING)
+    return warnings
 
 
 def _list(base: Path, files: Sequence[str]) -> tuple[Tree, list[str]]:
@@ -183,12 +220,12 @@ def _wanted(base: Path, name: str) -> Path:
     return path
 
 
-def _code_of(tree: Tree, argv: Sequence[str]) -> dict[str, bytes]:
-    """Return all files by their paths, but only the code and the command's program with their contents."""
+def _code_of(tree: Tree, named: Container[str]) -> dict[str, bytes]:
+    """Return all files by their paths, but only the code and the `named` ones with their contents."""
     code = {}
     for name, file in tree.files.items():
         path = name.removeprefix("/")
-        is_code = path.endswith(CODE_SUFFIXES) or path == own_path(argv[0])
+        is_code = path.endswith(CODE_SUFFIXES) or path in named
         if file.version is not None:
             code[path] = Path(file.real).read_bytes() if is_code and file.size <= CODE_BYTES_MAX else b""
     return code

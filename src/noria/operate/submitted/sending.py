@@ -213,6 +213,7 @@ class Submission:
             detach=min(seconds + terms.OUTER_GRACE_SECONDS, terms.LIMIT_SECONDS_MAX),
             resume=records.folder_of(record.name) / terms.OUTER,
             env={
+                **project.variables,
                 terms.GRANT_VARIABLE: terms.encode_grant(record.grant),
                 NAMES_VARIABLE: export_names(record.genesis),
                 **terms.FIXED_VARIABLES,

@@ -221,7 +221,8 @@ class _PackageSearch:
                 if is_elsewhere or (self._named | self._added) - self._known.keys():
                     continue
             if is_needed and is_certain:
-                raise CannotHost(f"{path} imports {top}, which the hosts would lack: {reason}")
+                machines = "the member" if self._has_noria else "the hosts"
+                raise CannotHost(f"{path} imports {top}, which {machines} would lack: {reason}")
             if is_certain or path.endswith(".ipynb"):
                 self._missing.add(f"{top} (in {path})")
 

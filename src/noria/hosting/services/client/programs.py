@@ -131,7 +131,10 @@ class ServiceCommandReader:
 
     def read(self, line: Sequence[str]) -> ServiceCommand:
         """Return a command as hosts run it, or raise `CannotHost`."""
-        words = self._plain(line)
+        return self.analyse(self._plain(line))
+
+    def analyse(self, words: tuple[str, ...]) -> ServiceCommand:
+        """Find what a command needs that begins with its program or ``python``, or raise `CannotHost`."""
         found = ServiceCommand(words)
         found.is_foreign = words[0] != "python" and words[0] not in self._providers
         commands = commands_in(words, self._own)
