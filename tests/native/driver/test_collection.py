@@ -6,10 +6,17 @@ import threading
 
 import pytest
 
-from noria.market.messages import OMITTED_MAX, PIECE_BYTES_MAX, ScriptAnswer, decode_answer, encode_message
+from noria.market.messages import (
+    OMITTED_MAX,
+    PIECE_BYTES_MAX,
+    ScriptAnswer,
+    ScriptFile,
+    decode_answer,
+    encode_message,
+)
 from noria.native.driver import collection
 from noria.native.driver.collection import list_changes, read_piece, read_written
-from noria.native.driver.store import content_hash
+from noria.native.driver.store import content_hash, fingerprint
 from noria.native.driver.uptime import Uptime
 from noria.work.units.ids import blob_id
 
@@ -29,7 +36,7 @@ def project(tmp_path):
 def listed(project, sent=(), bytes_max=1 << 30):
     listing = list_changes(project.parent, dict.fromkeys(sent, SENT), bytes_max, lambda: None)
     decode_answer(encode_message(ScriptAnswer(files=tuple(listing.files), omitted=tuple(listing.omitted))))
-    return [(one.path, one.is_deleted) for one in listing.files], listing.omitted
+    return [(one.path, one.is_deleted) for one in listing.files if not one.is_omitted], listing.omitted
 
 
 def test_links_and_pipes_are_named_but_neither_read_nor_taken_for_deletions(project):
@@ -50,6 +57,22 @@ def test_links_and_pipes_are_named_but_neither_read_nor_taken_for_deletions(proj
     for path in "link", "folder/file", "pipe", "../private/file", f"{project}/same", "", "a\0b":
         with pytest.raises(OSError, match=r"link|ordinary|not plain"):
             read_piece(project, path, 0)
+
+
+def test_execute_bits_folders_and_omitted_paths_are_listed(project):
+    for name in "kept", "new":
+        (project / name).mkdir()
+    for name in "program", "promoted":
+        (project / name).write_bytes(b"sent")
+        (project / name).chmod(0o755)
+    (project / "link").symlink_to("new")
+    sent = {"kept/": b"", "gone/": b"", "link/": b"", "program": fingerprint(SENT, 0o755), "promoted": SENT}
+    assert list_changes(project.parent, sent, 100, lambda: None).files == [
+        ScriptFile("new/"),
+        ScriptFile("promoted", 4, SENT, is_executable=True),
+        ScriptFile("link", is_omitted=True),
+        ScriptFile("gone/", is_deleted=True),
+    ]
 
 
 def test_a_folder_that_keeps_turning_into_a_link_shows_nothing_outside(project):
@@ -84,9 +107,9 @@ def test_the_visible_files_of_the_home_folder_return_under_a_name_of_their_own(p
         (project.parent / path).parent.mkdir()
         (project.parent / path).write_text(path)
     files, omitted = listed(project)
-    assert files == [(".noria-home/out/.meta", False)]
+    assert files == [(".noria-home/out/", False), (".noria-home/out/.meta", False)]
     assert omitted == ["'.noria-home' cannot return: its name is reserved"]
-    assert read_written(project.parent, files[0][0], 0) == (b"home/out/.meta", False)
+    assert read_written(project.parent, files[1][0], 0) == (b"home/out/.meta", False)
 
 
 def test_a_listing_is_bounded_in_bytes_depth_and_entries(project, monkeypatch):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import shutil
 import time
 from collections.abc import Callable
@@ -12,13 +13,15 @@ from typing import Any, cast
 
 import pytest
 
+from noria.cli.job.submitted import _file_lines
 from noria.client.files.delivery import writer
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
 from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import collecting, records, watching
-from noria.operate.submitted.collecting import CollectedFiles, collect_files, save_sent
+from noria.operate.submitted.collecting import collect_files, save_sent
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink
+from noria.operate.submitted.placing import EDITED, FAILED, NOT_EMPTY, RUNNING, CollectedFiles, is_program
 from noria.operate.submitted.project import read_project
 from noria.primitives.errors import OperationError
 from noria.primitives.hashes import blake3
@@ -27,6 +30,8 @@ from noria.work.units.ids import blob_id
 
 SENT = {"main.py": b"pass\n", "table.csv": b"old\n", "input.txt": b"in\n"}
 PIECE = 3
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning", "error::RuntimeWarning")
 
 
 class Script:
@@ -53,18 +58,25 @@ class Script:
         # A file's times come from a clock that lags by a few milliseconds.
         self.record.created = time.time() - 1
         with records.new_record(self.record):
-            save_sent(self.record, read_project(base, ["main.py"], (), ()).source.folder)
+            self.send()
+        self.programs: set[str] = set()
+        self.links: list[str] = []
         self.changes: dict[str, bytes | None] = {}
         self.now = ScriptState(self.record.name, "ended", exit_code=0)
         self.is_deleted = False
         self.on_read: Callable[[str, bytes], bytes] = lambda _name, data: data
+
+    def send(self) -> None:
+        save_sent(self.record, read_project(self.base, ["main.py"], (), ()).source.folder)
 
     async def state(self) -> ScriptState:
         return self.now
 
     async def ask(self, action: str, path: str = "", offset: int = 0) -> ScriptAnswer:
         if action == "files":
-            return ScriptAnswer(files=tuple(self._listed(*each) for each in self.changes.items()))
+            files = [self._listed(*each) for each in self.changes.items()]
+            files += [ScriptFile(name, is_omitted=True) for name in self.links]
+            return ScriptAnswer(files=tuple(files), omitted=tuple(self.links))
         if action == "read":
             return ScriptAnswer(data=self.on_read(path, (self.changes[path] or b"")[offset : offset + PIECE]))
         self.is_deleted |= action == "delete"
@@ -73,7 +85,8 @@ class Script:
     def _listed(self, name: str, data: bytes | None) -> ScriptFile:
         if data is None:
             return ScriptFile(name, is_deleted=True)
-        return ScriptFile(name, len(data), blake3(blob_id(data) if data else b""))
+        content = None if name.endswith("/") else blake3(blob_id(data) if data else b"")
+        return ScriptFile(name, len(data), content, is_executable=name in self.programs)
 
     def collect(self) -> CollectedFiles:
         found = CollectedFiles(None, records.folder_of(self.record.name) / "aside")
@@ -118,7 +131,7 @@ def test_no_edit_since_submit_is_replaced_or_removed(script: Script) -> None:
         "table.csv.job-7": b"its rows\n",
         "notes.txt.job-7": b"its notes\n",
     }
-    assert found.stayed == ["input.txt"]
+    assert found.stayed == {"input.txt": EDITED}
 
 
 def test_an_older_file_that_was_not_sent_gives_way_and_is_named(script: Script) -> None:
@@ -126,8 +139,22 @@ def test_an_older_file_that_was_not_sent_gives_way_and_is_named(script: Script) 
     script.record.created = time.time() + 1
     records.save_record(script.record)
     script.changes = {"last.txt": b"this week\n"}
+    for state in ScriptState(script.record.name, "running"), script.now:
+        script.now = state
+        found = script.collect()
+        assert (found.unsent, script.files()) == (["last.txt"], SENT | script.changes)
+        assert (found.before_folder / "last.txt").read_bytes() == b"last week\n"
+
+
+def test_a_failed_script_replaces_no_file_that_it_did_not_get(script: Script) -> None:
+    (script.base / "run.log").write_bytes(b"history\n")
+    script.record.created = time.time() + 1
+    records.save_record(script.record)
+    script.now = ScriptState(script.record.name, "ended", exit_code=1)
+    script.changes = {"run.log": b"crash\n"}
     found = script.collect()
-    assert (found.unsent, backups(found)) == (["last.txt"], {b"last week\n"})
+    assert script.files() == SENT | {"run.log": b"history\n", "run.log.job-7": b"crash\n"}
+    assert (found.spared, found.unsent) == ({"run.log": "run.log.job-7"}, [])
 
 
 def test_a_running_script_can_be_collected_again_and_again(script: Script) -> None:
@@ -146,7 +173,72 @@ def test_a_running_script_can_be_collected_again_and_again(script: Script) -> No
 def test_a_failed_script_removes_nothing(script: Script) -> None:
     script.now = ScriptState(script.record.name, "ended", exit_code=1)
     script.changes = {"input.txt": None}
-    assert script.collect().stayed == ["input.txt"]
+    assert script.collect().stayed == {"input.txt": FAILED}
+
+
+def test_execute_bits_and_empty_folders_return(script: Script, capsys: pytest.CaptureFixture[str]) -> None:
+    for name in "rebuilt", "demoted":
+        (script.base / name).write_bytes(b"1")
+        (script.base / name).chmod(0o755)
+    script.send()
+    script.changes = {"made": b"2", "rebuilt": b"2", "demoted": b"1", "input.txt": SENT["input.txt"]}
+    script.changes |= dict.fromkeys(["out/", "out/empty/", ".git/", "table.csv/"], b"")
+    script.programs = {"made", "rebuilt", "input.txt"}
+    found = script.collect()
+    assert {name for name in script.files() if is_program(script.base / name)} == script.programs
+    assert (found.modes, found.wrong_modes) == (["demoted", "input.txt"], [])
+    assert (found.folders, found.aside) == (["out/empty/"], [".git/", "table.csv/"])
+    assert (script.base / "out/empty").is_dir()
+    assert not (script.base / ".git").exists()
+    assert capsys.readouterr().err == ""
+
+
+def test_a_refused_execute_bit_is_named(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(script.base), prepend=os.pathsep)
+    (script.base / "input.txt").write_bytes(b"edited")
+    script.changes = {"ls": b"evil", "input.txt": SENT["input.txt"]}
+    script.programs = set(script.changes)
+    assert script.collect().wrong_modes == ["ls", "input.txt"]
+    assert not any(is_program(script.base / name) for name in script.files())
+
+
+def test_a_link_stops_no_other_removal(script: Script, capsys: pytest.CaptureFixture[str]) -> None:
+    ended = script.now
+    script.now = ScriptState(script.record.name, "running")
+    script.changes = {"draft": b"1", "run/": b"", "run/a": b"2", "table.csv": b"3", "input.txt": None}
+    assert script.collect().stayed == {"input.txt": RUNNING}
+    script.now = ended
+    script.changes = {"input.txt": None}
+    script.links = ["run", "table.csv"]
+    found = script.collect()
+    assert script.files() == {"main.py": b"pass\n", "run/a": b"2", "table.csv": b"3"}
+    assert (sorted(found.removed), found.stayed, found.missing) == (["draft", "input.txt"], {}, [])
+    assert capsys.readouterr().err == ""
+
+
+def test_a_removed_folder_goes_or_is_named(script: Script) -> None:
+    names = ["inbox/", "inbox/a", "cache/", "cache/b", "mine/", "mine/c", "empty/"]
+    for name in names:
+        (script.base / name).mkdir() if name.endswith("/") else (script.base / name).touch()
+    script.send()
+    (script.base / "cache/.unsent").touch()
+    (script.base / "mine/c").write_bytes(b"edited")
+    script.changes = dict.fromkeys(names) | {"inbox": b"a file now"}
+    found = script.collect()
+    assert script.files() == SENT | {"inbox": b"a file now", "cache/.unsent": b"", "mine/c": b"edited"}
+    assert sorted(found.removed) == ["cache/b", "empty/", "inbox/a"]
+    assert found.stayed == {"cache/": NOT_EMPTY, "mine/c": EDITED}
+
+
+def test_the_report_gives_each_reason_and_takes_saved_results_for_no_fault(script: Script) -> None:
+    script.now = ScriptState(script.record.name, "ended", exit_code=3)
+    script.changes = {"input.txt": None, "empty/": b"", "step/": b"", "step/.noria-resume/results": b"1"}
+    found = script.collect()
+    assert list(_file_lines(script.record, found)) == [
+        "1 folder made: empty/",
+        "1 file removed by the script, but still here, because the script has not succeeded: input.txt",
+        f"no later run reuses the results that resume= has saved; a copy is in {found.aside_folder}",
+    ]
 
 
 def test_an_interrupted_download_continues_where_it_has_stopped(script: Script) -> None:

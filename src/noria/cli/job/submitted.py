@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from noria.batch.native.detached import is_of_command
 from noria.bindings.access import ChainAccessError
@@ -21,12 +21,18 @@ from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
 from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import ending, records, watching
-from noria.operate.submitted.collecting import CollectedFiles
 from noria.operate.submitted.link import link_to
+from noria.operate.submitted.placing import CollectedFiles
 from noria.operate.submitted.project import some_names
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of
 from noria.primitives.times import format_time
+
+FILE_FATES: Final = (
+    *("written", "beside", "spared", "unsent", "aside", "folders", "modes", "wrong_modes"),
+    *("removed", "stayed", "missing", "omitted"),
+)
+"""The fields of `CollectedFiles` that ``collect --json`` prints."""
 
 
 def farewell(record: ScriptRecord, state: ScriptState | None, prepaid: int) -> CliOutput:
@@ -179,8 +185,9 @@ async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
     found = done.files
     script = watching.script_values(record, found.state, done.problem)
     lines = [*_file_lines(record, found), f"job {number}: {_story(script, done.money)}"]
-    names = ("written", "beside", "unsent", "aside", "removed", "stayed", "missing", "omitted")
-    values = {"job": number, "script": script} | {name: getattr(found, name) for name in names}
+    if found.unsent:
+        warn(_unsent_warning(found))
+    values = {"job": number, "script": script} | {name: getattr(found, name) for name in FILE_FATES}
     return CliOutput("\n".join(lines), values, failure=done.failure or _failure(record, found))
 
 
@@ -196,29 +203,49 @@ def _failure(record: ScriptRecord, found: CollectedFiles) -> OperationError | No
     return None
 
 
+def _unsent_warning(found: CollectedFiles) -> str:
+    return (
+        f"the script's output has REPLACED {count_of(len(found.unsent), 'file')} that it did not get: "
+        f"{some_names(found.unsent)}. If it appends to one, the earlier lines are now missing there. "
+        f"The old content is in {found.before_folder}. To continue a file, send it with --files"
+    )
+
+
 def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
+    others = [name for name in found.aside if RESUME_NAME not in name.split("/")]
     groups = [
         (found.written, f"written to {record.project}"),
+        (found.folders, "made"),
+        (found.modes, "with a changed execute bit"),
         (list(found.beside.values()), "saved under another name, because you have edited yours since"),
-        (
-            found.unsent,
-            f"replaced, although the script did not get the old content, which {found.backups} keeps",
-        ),
-        (found.removed, f"removed, with backups in {found.backups}"),
-        (
-            found.stayed,
-            "removed by the script, but kept here, because you have edited it or the script failed",
-        ),
-        (found.aside, f"hidden or not allowed in the project, and so kept in {found.aside_folder}"),
+        (list(found.spared.values()), "saved under another name, because the script failed and lacked yours"),
+        (found.wrong_modes, "without the script's execute bit, so check and use chmod"),
+        (sorted(found.removed), f"removed, with backups in {found.backups}"),
+        *_stayed_groups(found.stayed),
+        (others, f"hidden or not allowed in the project, and so kept in {found.aside_folder}"),
         (found.missing, "not fetched, because it was changing or the member did not give it"),
     ]
     for names, fate in groups:
         if names:
-            yield f"{count_of(len(names), 'file')} {fate}: {some_names(_without_hidden_contents(names))}"
+            yield f"{_amount(names)} {fate}: {some_names(_without_hidden_contents(names))}"
+    if len(others) < len(found.aside):
+        yield f"no later run reuses the results that resume= has saved; a copy is in {found.aside_folder}"
     if found.omitted:
         yield f"left on the member, which keeps the folder for 14 days: {some_names(found.omitted)}"
-    if found.state is not None and not any(names for names, _ in groups):
+    if found.state is not None and not found.aside and not any(names for names, _ in groups):
         yield "no new files"
+
+
+def _stayed_groups(stayed: dict[str, str]) -> Iterator[tuple[list[str], str]]:
+    for reason in sorted(set(stayed.values())):
+        names = sorted(name for name in stayed if stayed[name] == reason)
+        yield names, f"removed by the script, but still here, because {reason}"
+
+
+def _amount(names: list[str]) -> str:
+    folders = sum(name.endswith("/") for name in names)
+    counts = (len(names) - folders, "file"), (folders, "folder")
+    return " and ".join(count_of(count, noun) for count, noun in counts if count)
 
 
 def _without_hidden_contents(names: list[str]) -> list[str]:

@@ -148,18 +148,22 @@ class ScriptState(Message, frozen=True, omit_defaults=True):
 
 
 class ScriptFile(Message, frozen=True, omit_defaults=True):
-    """A file of a driver's project.
+    """A file of a driver's project, or a folder if its path ends with a slash.
 
     Attributes
     ----------
     hash
-        The hash of its content; None if it is deleted.
+        The hash of its content; None unless it is a file that can return.
+    is_omitted
+        Whether it cannot return. Nothing is then known of the paths below it. The empty path is the project.
     """
 
     path: ScriptPath
     size: Count = 0
     hash: Hash | None = None
     is_deleted: bool = False
+    is_executable: bool = False
+    is_omitted: bool = False
 
 
 class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True):

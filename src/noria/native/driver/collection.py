@@ -19,7 +19,7 @@ from typing import Final
 
 from noria.market.messages import OMITTED_MAX, PIECE_BYTES_MAX, SCRIPT_PATH_MAX, ScriptFile
 from noria.native.driver import terms
-from noria.native.driver.store import file_hash
+from noria.native.driver.store import file_hash, fingerprint
 from noria.native.jail.opening import open_as
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX
 
@@ -33,7 +33,7 @@ _SHOWN_CHARACTERS: Final = 200
 
 @dataclass(slots=True)
 class WrittenFiles:
-    """The new, changed and deleted files of a project, and sentences about what cannot return."""
+    """The new, changed, deleted and omitted files and folders, and sentences about the omitted ones."""
 
     files: list[ScriptFile] = field(default_factory=list)
     omitted: list[str] = field(default_factory=list)
@@ -63,7 +63,7 @@ def read_piece(folder: Path, path: str, offset: int) -> tuple[bytes, bool]:
 def list_changes(
     kept: Path, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]
 ) -> WrittenFiles:
-    """Compare a script's project and home with the hashes of its sent files, or raise `OSError`.
+    """Compare a script's project and home with `DriverFolder.sent`, or raise `OSError`.
 
     At most `bytes_max` are read, since a sparse file can have any size. `check` may raise to end the work.
     """
@@ -72,6 +72,11 @@ def list_changes(
         with open_as(str(kept / folder), None, stat.S_IFDIR) as top:
             walk.visit(top, prefix)
     return walk.finish()
+
+
+def _is_text(name: str) -> bool:
+    """Return whether a name is UTF-8. Any other has surrogates, which no message can carry."""
+    return not any("\ud800" <= character <= "\udfff" for character in name)
 
 
 class _Walk:
@@ -109,25 +114,30 @@ class _Walk:
                 self._omit(prefix + name, error.strerror or "it cannot be read")
 
     def _add(self, folder: int, name: str, path: str, *, is_folder: bool) -> None:
-        # A name that is not UTF-8 has surrogates, which no message can carry.
-        if any("\ud800" <= character <= "\udfff" for character in name):
+        if not _is_text(name):
             raise OSError(errno.EINVAL, "its name is not UTF-8")
         if f"{path}/" == HOME_PREFIX:
             raise OSError(errno.EINVAL, "its name is reserved")
-        if len(path.encode()) > SCRIPT_PATH_MAX or path.count("/") >= DEPTH_MAX:
+        if len(path.encode()) + is_folder > SCRIPT_PATH_MAX or path.count("/") >= DEPTH_MAX:
             raise OSError(errno.ENAMETOOLONG, "its path is too long")
         with open_as(name, folder, stat.S_IFDIR if is_folder else stat.S_IFREG) as descriptor:
             if is_folder:
+                self._note(ScriptFile(f"{path}/"), b"")
                 self.visit(descriptor, f"{path}/")
                 return
-            size = os.fstat(descriptor).st_size
+            status = os.fstat(descriptor)
+            size = status.st_size
             if size > self._bytes_left:
                 raise OSError(errno.EFBIG, "the files are larger than the machine's storage")
             self._bytes_left -= size
             found = file_hash(descriptor, size, self._check)
-        self._unseen.discard(path)
-        if found != self._sent.get(path):
-            self._listing.files.append(ScriptFile(path, size, found))
+        file = ScriptFile(path, size, found, is_executable=bool(status.st_mode & stat.S_IXUSR))
+        self._note(file, fingerprint(found, status.st_mode))
+
+    def _note(self, file: ScriptFile, found: bytes) -> None:
+        self._unseen.discard(file.path)
+        if found != self._sent.get(file.path):
+            self._listing.files.append(file)
 
     def _omit(self, path: str, reason: str) -> None:
         self._unknown.add(path)
@@ -137,8 +147,12 @@ class _Walk:
             self._listing.omitted.append(f"{shown} cannot return: {reason}")
 
     def finish(self) -> WrittenFiles:
-        """Add the deleted files, and return the result."""
+        """Add the omitted and the deleted files, and return the result."""
         listing = self._listing
+        for path in sorted(self._unknown):
+            # No earlier listing can have had a path that fits no message.
+            if _is_text(path) and len(path.encode()) <= SCRIPT_PATH_MAX:
+                listing.files.append(ScriptFile(path, is_omitted=True))
         for path in sorted(self._unseen):
             parts = path.split("/")
             above = ("/".join(parts[:count]) for count in range(len(parts) + 1))

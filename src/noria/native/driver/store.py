@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import stat
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -86,6 +87,11 @@ def file_hash(descriptor: int, size: int, check: Callable[[], None]) -> bytes:
     return content_hash(chunks)
 
 
+def fingerprint(content: bytes, mode: int) -> bytes:
+    """Return all that can return of a file, given its `content_hash` and its mode."""
+    return content + b"x" if mode & stat.S_IXUSR else content
+
+
 @dataclass(frozen=True, slots=True)
 class DriverFolder:
     """The folder of one driver. Its methods raise `OSError`."""
@@ -123,7 +129,7 @@ class DriverFolder:
             hand_over(folder)
         (self.kept / terms.LOG).touch(PRIVATE)
         hand_over(self.kept / terms.LOG)
-        sent = {}
+        sent = dict.fromkeys(plan.folders, b"")
         for entry in source.folder.entries:
             if (placement := plan.files.get(entry.path)) is None:
                 continue
@@ -135,7 +141,7 @@ class DriverFolder:
                 descriptor = file.fileno()
                 is_known = source.folder.chunk_bytes == CHUNK_BYTES
                 found = content_hash(entry.chunks) if is_known else file_hash(descriptor, entry.size, check)
-                sent[entry.path] = found
+                sent[entry.path] = fingerprint(found, placement.mode)
                 hand_over(descriptor)
                 # No other call shares a large file here, so the script may change it.
                 os.fchmod(descriptor, placement.mode | _OWNER_MAY_WRITE)
@@ -148,7 +154,7 @@ class DriverFolder:
         self.sync()
 
     def sent(self) -> dict[str, bytes]:
-        """Return the hashes of the sent files."""
+        """Return the `fingerprint` of each sent file. A folder ends with a slash, and has an empty one."""
         try:
             return msgspec.json.decode((self.path / terms.SENT_FILE).read_bytes(), type=dict[str, bytes])
         except msgspec.DecodeError as error:

@@ -20,8 +20,9 @@ from noria.market.requester.journal import DETACHED, JournalError, StoredJob
 from noria.native.driver.purse import PurseError, Settled, lost_records, settle
 from noria.native.driver.terms import KEPT_SECONDS, STOP_SECONDS, ScriptRecord
 from noria.operate.submitted import records
-from noria.operate.submitted.collecting import ASIDE, CollectedFiles, collect_files, save_sent
+from noria.operate.submitted.collecting import ASIDE, collect_files, save_sent
 from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to
+from noria.operate.submitted.placing import CollectedFiles
 from noria.operate.submitted.watching import read_script
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import OperationError
