@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +25,9 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 
 LOCK_FILE: Final = "lock"
+TURN_SECONDS: Final = 3600.0
+"""A submission waits this long for the others of its wallet, which may be many or send large folders."""
+TURN_POLL_SECONDS: Final = 0.1
 
 
 class ScriptInUse(OperationError):
@@ -146,6 +151,28 @@ def locked(record: ScriptRecord) -> Iterator[None]:
             latest.job = latest.job or record.job
             for field in record.__struct_fields__:
                 setattr(record, field, getattr(latest, field))
+        yield
+
+
+@asynccontextmanager
+async def submitting_turn(owner: Address, note: Callable[[str], None]) -> AsyncIterator[None]:
+    """Exclude the wallet's other submissions, which would count on the same money, nonce and free place.
+
+    Without the lock, one of them can fail, but no purse is paid twice.
+    """
+    end = time.monotonic() + TURN_SECONDS
+    with ExitStack() as stack:
+        with suppress(OSError):
+            folder_of("").mkdir(parents=True, exist_ok=True)
+            file = stack.enter_context(folder_of(f"{owner.hex()}.{LOCK_FILE}").open("a"))
+            if not try_lock(file):
+                note("waiting for another `noria job submit` of this wallet")
+            while not try_lock(file):
+                if time.monotonic() > end:
+                    raise ScriptInUse(
+                        "another `noria job submit` has not ended for an hour: stop it, and retry"
+                    )
+                await asyncio.sleep(TURN_POLL_SECONDS)
         yield
 
 

@@ -8,7 +8,7 @@ import shlex
 import shutil
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -29,7 +29,7 @@ from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.limits import limits_of
 from noria.native.driver import terms
 from noria.native.driver.account import admit_for_old, driver_key, make_grant
-from noria.native.driver.purse import default_purse, fill_purse
+from noria.native.driver.purse import PurseError, default_purse, fill_purse
 from noria.native.driver.terms import ScriptRecord
 from noria.operate.network.group.allowances import allowance_left
 from noria.operate.submitted import records
@@ -106,6 +106,7 @@ class Submission:
         self._warn = warn
         self._session = PrivateKey.generate()
         self._may_have_job = False
+        self._is_purse_replaced = False
         self.record: ScriptRecord | None = None
         self.prepaid = 0
         self.state: ScriptState | None = None
@@ -114,28 +115,52 @@ class Submission:
         self, access: RequesterAccess, wallet: Wallet, project: Project, node: str | None
     ) -> ScriptRecord:
         """Return the script's record once the user may leave. `access` is a connection to `node`."""
-        options = self._options
-        needs = ScriptNeeds(options.memory_bytes, project.source.folder.size, project.program)
-        host = await choose_host(access, wallet.key, options.on, needs)
-        record = await self._plan(access, wallet.key, project, host)
-        self._tell_terms(record, host)
-        with records.new_record(record):
-            self.record = record
-            try:
-                save_sent(record, project.source.folder)
-                await _fund(access, wallet.key, record.budget + self.prepaid)
-                await self._order(wallet, project, record, node)
-            finally:
-                # The order book has the driver's key, and could order the call again.
-                shutil.rmtree(records.folder_of(record.name) / terms.OUTER, ignore_errors=True)
-                if not self._may_have_job:
-                    records.forget_record(record)
-                    self.record = None
-            await _await_job(access, record)
-            await self._admit(access, wallet.key, record, host)
-            await fill_purse(access, wallet.key, record, records.save_record)
+        async with AsyncExitStack() as stack:
+            async with records.submitting_turn(wallet.address, self._note):
+                record, host = await self._prepare(access, wallet.key, project)
+                stack.enter_context(records.new_record(record))
+                await self._send(access, wallet, project, record, host, node)
             await self._await_host(access, record)
         return record
+
+    async def _prepare(
+        self, access: RequesterAccess, key: PrivateKey, project: Project
+    ) -> tuple[ScriptRecord, ChosenHost]:
+        options = self._options
+        needs = ScriptNeeds(options.memory_bytes, project.source.folder.size, project.program)
+        host = await choose_host(access, key, options.on, needs)
+        record = await self._plan(access, key, project, host)
+        self._tell_terms(record, host)
+        return record, host
+
+    async def _send(
+        self,
+        access: RequesterAccess,
+        wallet: Wallet,
+        project: Project,
+        record: ScriptRecord,
+        host: ChosenHost,
+        node: str | None,
+    ) -> None:
+        """Make all payments of the wallet: the order, and then the purse."""
+        self.record = record
+        try:
+            save_sent(record, project.source.folder)
+            await _fund(access, wallet.key, record.budget + self.prepaid)
+            await self._order(wallet, project, record, node)
+        finally:
+            # The order book has the driver's key, and could order the call again.
+            shutil.rmtree(records.folder_of(record.name) / terms.OUTER, ignore_errors=True)
+            if not self._may_have_job:
+                records.forget_record(record)
+                self.record = None
+        await _await_job(access, record)
+        await self._admit(access, wallet.key, record, host)
+        try:
+            await fill_purse(access, wallet.key, record, records.save_record)
+        except PurseError:
+            self._is_purse_replaced = True
+            raise
 
     def last_words(self) -> str:
         """Say what has become of the script and the money, if `run` has not returned."""
@@ -146,7 +171,7 @@ class Submission:
             return (
                 f"{records.command_for('collect', record)} fetches the script's files, and returns its money"
             )
-        if record.purse_nonce is not None:
+        if record.purse_nonce is not None and not self._is_purse_replaced:
             return (
                 f"{records.job_words(record)} may run, because its purse may have left your wallet: "
                 f"{records.command_for('show', record)} tells, and {cancel} stops it and returns the money"
@@ -195,6 +220,11 @@ class Submission:
             f"its purse is {short_amount(record.budget)}, and its own core costs up to "
             f"{short_amount(self.prepaid)}; what it does not spend returns"
         )
+        # A job takes half of the purse, and the other half must hold its gas.
+        if record.budget < 2 * GAS_WEI:
+            self._warn(
+                f"a purse of less than {short_amount(2 * GAS_WEI)} may pay for no call: raise --budget"
+            )
         self._note(
             f"you trust {name}: it can read the folder, take the purse, use your turn, and falsify results, "
             "even verified ones. No call is dealt while it is off"
