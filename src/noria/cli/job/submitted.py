@@ -217,7 +217,10 @@ def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
         (found.written, f"written to {record.project}"),
         (found.folders, "made"),
         (found.modes, "with a changed execute bit"),
-        (list(found.beside.values()), "saved under another name, because you have edited yours since"),
+        (
+            list(found.beside.values()),
+            "saved under another name, because you or another job have changed yours since submit",
+        ),
         (list(found.spared.values()), "saved under another name, because the script failed and lacked yours"),
         (found.wrong_modes, "without the script's execute bit, so check and use chmod"),
         (sorted(found.removed), f"removed, with backups in {found.backups}"),
