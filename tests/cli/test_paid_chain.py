@@ -87,7 +87,7 @@ def test_closing_and_disputing_a_stored_job_name_the_chain(
     stored = SimpleNamespace(state="running", is_alive=False, is_lingering=False, session_key=b"", view=None)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
     monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", lambda job: None)
-    monkeypatch.setattr("noria.cli.job.commands.locate", AsyncMock(return_value=stored))
+    monkeypatch.setattr("noria.cli.job.submitted.locate", AsyncMock(return_value=stored))
     monkeypatch.setattr("noria.cli.job.dispute.jobs_with_evidence", lambda *_: [stored])
     outcome = noria_here(capsys, "job", verb, "--node", dev.url)
     assert outcome.stderr == f"error: chain: noria dev (id 5132114) at {dev.url}\n"

@@ -1,6 +1,7 @@
 """`noria job submit` and the commands that follow it, with real processes on loopback."""
 
 import hashlib
+import re
 import shutil
 import signal
 import time
@@ -102,6 +103,7 @@ def test_a_script_runs_without_its_laptop_which_collects_its_files_and_money(lap
     await_log(laptop.host, "the script has ended")
     assert "step 1: [100, 101]" in laptop.output("logs", job, "--follow")
     assert "has ended with exit code 0" in unwrapped(laptop.output("show", job))
+    assert_one_line_error(laptop.run("show", job + 1), 2, "belongs to your script", f"noria job logs {job}")
 
     assert "are back in your wallet" in laptop.output("collect", job, "--wait")
     assert Path("results/final.txt").read_text() == final_text(2)
@@ -251,6 +253,7 @@ def test_scripts_follow_each_other_and_a_lost_record_loses_nothing(laptop: Lapto
     crashed = laptop.run("collect", 1, "--wait")
     assert "has ended with exit code 3" in crashed.stdout
     assert_one_line_error(crashed, 1, "has not succeeded")
+    assert_one_line_error(laptop.run("logs", 1, "--follow"), 1, "exit code 3")
 
     # Its end would close a detached job, so the command must wait for its result.
     run = "noria job run --native --detach 2h --time-limit 1m --memory 128MiB --output-dir out -- touch made"
@@ -262,6 +265,35 @@ def test_scripts_follow_each_other_and_a_lost_record_loses_nothing(laptop: Lapto
     assert "'latest' cannot return" in collected
     assert ".noria-home/kept" in collected
     assert [file.name for file in Path("out").rglob("made")] == ["made"]
+    laptop.assert_only_work_and_fees_are_spent()
+
+
+@pytest.mark.soak
+def test_parallel_scripts_for_bash_each_get_their_variable(computer: Computers) -> None:
+    host = computer("host")
+    host.found_alone("--native")
+    laptop = Laptop(computer("laptop"), host)
+    assert_one_line_error(laptop.run("submit", "true"), 1, "noria network up --native --native-scripts 4")
+    host.output("up", "--native", "--native-scripts", "4")
+    Path("my loop.sh").write_text(
+        '#!/bin/bash\n#SBATCH -t 10\necho {1..3} > "out$SEED"\nsleep 10\nexit $SEED\n'
+    )
+    options = "--time-limit", "1h", "--memory", "256MiB", "--budget", "50 NOR"
+    children = [
+        laptop.start("submit", *options, "--env", f"SEED={seed}", "./my loop.sh") for seed in range(3)
+    ]
+    outputs = [child.communicate(timeout=WAIT_SECONDS)[0] for child in children]
+    for seed, output in enumerate(outputs):
+        print(output)
+        assert output.count("#SBATCH") == 1
+        [job] = re.findall(r"noria job logs (\d+)", output)
+        assert laptop.run("logs", job, "--follow").returncode == min(seed, 1)
+    listed = laptop.run("list")
+    print(listed.stdout, listed.stderr)
+    assert listed.stderr.count("has ended with exit code") == 3
+    for record in laptop.records():
+        print(laptop.run("collect", record.job).stdout)
+    assert [Path(f"out{seed}").read_text() for seed in range(3)] == ["1 2 3\n"] * 3
     laptop.assert_only_work_and_fees_are_spent()
 
 

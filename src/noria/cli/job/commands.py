@@ -22,7 +22,6 @@ from noria.client.machines.known import recall_names
 from noria.client.providers.local_network import NoNode
 from noria.client.stored_jobs.chain import (
     listed_jobs,
-    locate,
     look_up_on_chain,
     require_named,
     settle,
@@ -95,7 +94,7 @@ async def list_jobs(
 async def show(number: JobArgument = None, node: NodeOption = None, json_output: JsonOption = False) -> None:
     """Show a job's spending, progress, miners and disputes."""
     with opened_journal() as journal:
-        stored = await locate(journal, node, number, warn)
+        stored = await submitted.locate_job(journal, node, number)
         recall_names(stored.chain)
         disputed = await read_dispute_values(node, journal, [stored], requester_access)
         found, problem = await look_up_on_chain(node, stored, requester_access)
@@ -122,7 +121,7 @@ async def explain(number: JobArgument = None, node: NodeOption = None) -> CliOut
 
 async def _explain(number: int | None, node: str | None) -> CliOutput:
     with opened_journal() as journal:
-        stored = await locate(journal, node, number, warn)
+        stored = await submitted.locate_job(journal, node, number)
         recall_names(stored.chain)
         failures = failure_values(journal, stored, warn)
     found = None
@@ -156,7 +155,7 @@ async def cancel(number: JobArgument = None, node: NodeOption = None) -> CliOutp
     first gets Ctrl-C, and its files can still be collected.
     """
     with opened_journal() as journal:
-        stored = await locate(journal, node, number, warn)
+        stored = await submitted.locate_job(journal, node, number)
         require_named(stored, number)
         if (output := await submitted.cancel(stored, node)) is not None:
             return output

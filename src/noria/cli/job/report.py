@@ -62,7 +62,9 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
 
 def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
     """Say what happens to the money of the listed jobs that no process runs."""
-    states = {row["state"] for row in rows if row["process"] is None and not row["other_chain"]}
+    # A script's row shows another state, and has its own remark about the money.
+    plain = [row for row in rows if not row.get("script")]
+    states = {row["state"] for row in plain if row["process"] is None and not row["other_chain"]}
     for row in rows:
         if row["lingering"]:
             yield f"job {row['job']} {row['lingering']}"

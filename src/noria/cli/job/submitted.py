@@ -16,9 +16,10 @@ from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.client.providers.local_network import NoNode
 from noria.client.resume.folder import NAME as RESUME_NAME
+from noria.client.stored_jobs.chain import locate
 from noria.client.wallet import wallet_address
 from noria.market.messages import ScriptState
-from noria.market.requester.journal import StoredJob
+from noria.market.requester.journal import JobJournal, StoredJob
 from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import ending, records, watching
 from noria.operate.submitted.link import link_to
@@ -68,7 +69,10 @@ async def add_scripts(jobs: list[StoredJob], rows: list[dict[str, Any]], node: s
     lines = []
     for each in reviewed:
         script = values[each.record.name]
-        if script["advice"] or each.money:
+        # This command is the one that the advice names.
+        if script["advice"] == watching.SETTLE:
+            script = script | {"advice": ""}
+        if script["advice"] or each.money or not each.record.is_settled:
             lines.append(f"{records.job_words(each.record)}: {_story(script, each.money)}")
     return lines
 
@@ -95,6 +99,24 @@ async def lost_scripts(node: str | None) -> list[str]:
     ]
 
 
+async def locate_job(journal: JobJournal, node: str | None, number: int | None) -> StoredJob:
+    """Act like `locate`, but do not take a job that the user's script has opened for a stranger's."""
+    try:
+        return await locate(journal, node, number, warn)
+    except BadArgument:
+        record = None
+        if number is not None and number < 2**63 and records.all_records(lambda _: None):
+            with suppress(NoNode, ChainAccessError):
+                async with requester_access(node) as access:
+                    record = await ending.opener_of(access, number)
+        if record is None:
+            raise
+        raise BadArgument(
+            f"job {number} belongs to your script {record.title}: see {records.command_for('show', record)} "
+            f"and {records.command_for('logs', record)}, and `noria status` for its calls"
+        ) from None
+
+
 async def script_of(stored: StoredJob, node: str | None) -> dict[str, Any]:
     """Return the further JSON values of a job if it runs a script, and otherwise none."""
     if (record := records.record_of(stored)) is None:
@@ -109,7 +131,7 @@ async def script_of(stored: StoredJob, node: str | None) -> dict[str, Any]:
 
 
 def logs(record: ScriptRecord, node: str | None, *, follows: bool, as_json: bool) -> None:
-    """Print a script's output."""
+    """Print a script's output. If it `follows`, raise `OperationError` unless the script has succeeded."""
 
     def write(text: str) -> None:
         if as_json and text:
@@ -118,16 +140,18 @@ def logs(record: ScriptRecord, node: str | None, *, follows: bool, as_json: bool
             sys.stdout.write(text)
             sys.stdout.flush()
 
-    async def read() -> str:
+    async def read() -> ScriptState | None:
         async with requester_access(node) as access, link_to(access, record) as link:
-            return watching.state_words(record, await watching.read_log(link, write, warn, follows=follows))
+            return await watching.read_log(link, write, warn, follows=follows)
 
     if record.is_collected:
         for text in watching.saved_log(record):
             write(text)
-        note(f"the script {watching.state_words(record, record.ending)}")
-    else:
-        note(f"the script {asyncio.run(read())}")
+    state = record.ending if record.is_collected else asyncio.run(read())
+    words = f"the script {watching.state_words(record, state)}"
+    if follows and (state is None or watching.has_failed(state)):
+        raise OperationError(words)
+    note(words)
 
 
 async def cancel(stored: StoredJob, node: str | None) -> CliOutput | None:

@@ -12,6 +12,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.lost_branches import is_in_group
+from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.stored_jobs.store import ELSEWHERE, opened_journal, view_of
 from noria.client.wallet import open_wallet
@@ -23,11 +24,11 @@ from noria.operate.submitted import records
 from noria.operate.submitted.collecting import ASIDE, collect_files, save_sent
 from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to
 from noria.operate.submitted.placing import CollectedFiles
-from noria.operate.submitted.watching import read_script
+from noria.operate.submitted.watching import read_script, read_scripts
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import Hash32
+from noria.primitives.types import NOR, Hash32
 from noria.work.files.manifest import EMPTY_FOLDER
 
 REFUND_SECONDS: Final = 60.0
@@ -36,6 +37,8 @@ KILL_SECONDS: Final = 5.0
 """The time in which a host kills a script that has ignored Ctrl-C."""
 WAIT_SECONDS: Final = 2.0
 REVIEW_SECONDS: Final = 30.0
+DUST_WEI: Final = NOR // 10_000
+"""A smaller cost is only gas, whose digits would say nothing."""
 """`list` spends at most this long on one script's money."""
 
 
@@ -99,7 +102,9 @@ def _money_words(record: ScriptRecord, settled: Settled) -> str:
         words = f"{short_amount(record.returned)} are back in your wallet"
         # Both large amounts may look alike when they are rounded.
         if record.budget > record.returned and not settled.locked:
-            words += f", {short_amount(record.budget - record.returned)} less than the purse"
+            cost = record.budget - record.returned
+            amount = short_amount(cost) if cost >= DUST_WEI else f"less than {short_amount(DUST_WEI)}"
+            words += f", and its calls and fees have taken {amount} of the purse"
     if settled.locked:
         words += (
             f"; {short_amount(settled.locked)} are still locked, and a later `noria job list` fetches them"
@@ -192,14 +197,18 @@ async def review_scripts(access: RequesterAccess, warn: Callable[[str], None]) -
         if (each.genesis, each.grant.owner) == (access.genesis_root, owner)
     ]
     unfinished = [each for each in own if needs_attention(each)]
-    answers = await asyncio.gather(*(read_script(access, each) for each in unfinished))
+    answers = await read_scripts(access, unfinished)
     now = (await access.head()).timestamp
     found = []
     # The wallet signs some of the transactions, so the scripts take turns.
-    for record, (state, problem) in zip(unfinished, answers, strict=True):
+    for record, answer in zip(unfinished, answers, strict=True):
+        state, problem = answer
         money = ""
         try:
             with records.locked(record):
+                if state is None and not problem:
+                    # Its submission may have ended since the host was asked.
+                    state, problem = await read_script(access, record)
                 if is_over(record, state, now) and not record.is_settled:
                     async with asyncio.timeout(REVIEW_SECONDS):
                         money = await return_money(access, record, 0)
@@ -227,6 +236,14 @@ async def unknown_records(access: RequesterAccess) -> list[ScriptRecord]:
     """Rebuild from the chain the records of the wallet's scripts that hold money, but have none here."""
     known = {each.name for each in records.all_records(lambda _: None)}
     return await lost_records(access, open_wallet(create=False).key, known) if is_in_group(access) else []
+
+
+async def opener_of(access: RequesterAccess, number: int) -> ScriptRecord | None:
+    """Return the record of the script that has opened a job, if this machine has submitted it."""
+    if (found := await read_job_on_chain(access, number)) is None:
+        return None
+    own = (each for each in records.all_records(lambda _: None) if each.genesis == access.genesis_root)
+    return next((each for each in own if each.grant.account == found.job.requester), None)
 
 
 async def recover_record(access: RequesterAccess, number: int, project: Path) -> ScriptRecord | None:

@@ -43,7 +43,9 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.releases import release_of
 from noria.primitives.types import Address
 
-NO_CONSENT: Final = "runs no submitted scripts: its owner can allow them with --native-scripts 4"
+NO_CONSENT: Final = (
+    "runs no submitted scripts: its owner can allow them with `noria network up --native --native-scripts 4`"
+)
 SILENT: Final = "does not answer"
 TOO_OLD: Final = "runs a release without submitted scripts: its owner can update Noria"
 DOUBT_HOURS: Final = 24

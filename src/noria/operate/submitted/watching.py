@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import codecs
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final
 
 from noria.bindings.access import ChainAccess
@@ -84,7 +85,7 @@ def script_values(record: ScriptRecord, state: ScriptState | None, problem: str 
         "exit_code": known.exit_code if known else None,
         "starts": known.starts if known else None,
         "words": words,
-        "advice": _advice(record, known),
+        "advice": _advice(record, known, is_asked=not problem),
         "until": format_iso_time(record.grant.until),
         "purse_wei": str(0 if record.purse_nonce is None else record.budget),
         "returned_wei": str(record.returned),
@@ -102,12 +103,17 @@ def _state_name(record: ScriptRecord, state: ScriptState | None) -> str:
     return "failed" if record.lacks_purse and record.is_settled else "submitted"
 
 
-def _advice(record: ScriptRecord, state: ScriptState | None) -> str:
+def _advice(record: ScriptRecord, state: ScriptState | None, *, is_asked: bool) -> str:
     if record.is_collected or record.lacks_purse:
         return "" if record.is_settled else SETTLE
     if record.is_cancelled or (state is not None and state.phase == "ended"):
         days = KEPT_SECONDS // 86_400
         return f"{command_for('collect', record)} fetches its files, which stay {days} days after its end"
+    if state is None and not is_asked:
+        return (
+            f"its files stay on {machine_name(Address(record.host))}, and {command_for('collect', record)} "
+            f"fetches them when that answers. {command_for('cancel', record)} works without it"
+        )
     return (
         f"{command_for('collect', record)} fetches its files so far, and {command_for('cancel', record)} "
         f"stops it; it ends by {format_time(record.grant.until)}"
@@ -125,13 +131,31 @@ def explain_script(script: dict[str, Any]) -> Explanation:
 
 async def read_script(access: ChainAccess, record: ScriptRecord) -> tuple[ScriptState | None, str]:
     """Return a script's state, and why the host could not be asked, if so."""
-    if record.is_collected:
-        return record.ending, ""
-    try:
-        async with link_to(access, record) as link:
-            return await link.state(), ""
-    except OperationError as error:
-        return None, str(error)
+    return (await read_scripts(access, [record]))[0]
+
+
+async def read_scripts(
+    access: ChainAccess, records: Sequence[ScriptRecord]
+) -> list[tuple[ScriptState | None, str]]:
+    """Act like `read_script`. A host takes few connections from one address, so its scripts take turns."""
+    turns: defaultdict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
+    silences: dict[bytes, str] = {}
+
+    async def read(record: ScriptRecord) -> tuple[ScriptState | None, str]:
+        if record.is_collected:
+            return record.ending, ""
+        async with turns[record.host]:
+            if record.host in silences:
+                return None, silences[record.host]
+            try:
+                async with link_to(access, record) as link:
+                    return await link.state(), ""
+            except OperationError as error:
+                if isinstance(error, HostSilent):
+                    silences[record.host] = str(error)
+                return None, str(error)
+
+    return await asyncio.gather(*map(read, records))
 
 
 async def log_pieces(link: ScriptLink, offset: int = 0) -> AsyncIterator[bytes]:
