@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import pytest
 
-from noria.cli.job.submitted import _file_lines
+from noria.cli.job.submitted import _file_lines, _file_warnings
 from noria.client.files.delivery import writer
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
@@ -283,7 +283,8 @@ def test_a_host_cannot_write_code_or_leave_the_project(script: Script, tmp_path:
     found = script.collect()
     assert script.files() == SENT | {"main.py.txt": b"evil"}
     assert list(outside.iterdir()) == []
-    assert found.aside == kept
+    assert (found.aside, found.renamed) == (kept, ["main.py.txt"])
+    assert "rewritten main.py, but your copy still has the OLD" in next(_file_warnings(found))
     assert (len(found.omitted), script.is_deleted) == (len(escaping), False)
 
 

@@ -30,7 +30,18 @@ from noria.primitives.formatting import count_of
 from noria.primitives.times import format_time
 
 FILE_FATES: Final = (
-    *("written", "beside", "spared", "unsent", "aside", "folders", "modes", "wrong_modes"),
+    *(
+        "written",
+        "renamed",
+        "stale",
+        "beside",
+        "spared",
+        "unsent",
+        "aside",
+        "folders",
+        "modes",
+        "wrong_modes",
+    ),
     *("removed", "stayed", "missing", "omitted"),
 )
 """The fields of `CollectedFiles` that ``collect --json`` prints."""
@@ -208,9 +219,12 @@ async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
             raise
     found = done.files
     script = watching.script_values(record, found.state, done.problem)
-    lines = [*_file_lines(record, found), f"job {number}: {_story(script, done.money)}"]
-    if found.unsent:
-        warn(_unsent_warning(found))
+    lines = list(_file_lines(record, found))
+    if not lines and found.state is not None and done.failure is None:
+        lines.append("no new files")
+    lines.append(f"job {number}: {_story(script, done.money)}")
+    for warning in _file_warnings(found):
+        warn(warning)
     values = {"job": number, "script": script} | {name: getattr(found, name) for name in FILE_FATES}
     return CliOutput("\n".join(lines), values, failure=done.failure or _failure(record, found))
 
@@ -227,18 +241,25 @@ def _failure(record: ScriptRecord, found: CollectedFiles) -> OperationError | No
     return None
 
 
-def _unsent_warning(found: CollectedFiles) -> str:
-    return (
-        f"the script's output has REPLACED {count_of(len(found.unsent), 'file')} that it did not get: "
-        f"{some_names(found.unsent)}. If it appends to one, the earlier lines are now missing there. "
-        f"The old content is in {found.before_folder}. To continue a file, send it with --files"
-    )
+def _file_warnings(found: CollectedFiles) -> Iterator[str]:
+    if found.stale:
+        yield (
+            f"the script has rewritten {some_names(found.stale)}, but your copy still has the OLD content, "
+            "because Python could run it: read the version that ends in .txt, and rename it to use it"
+        )
+    if found.unsent:
+        yield (
+            f"the script's output has REPLACED {count_of(len(found.unsent), 'file')} that it did not get: "
+            f"{some_names(found.unsent)}. If it appends to one, the earlier lines are now missing there. "
+            f"The old content is in {found.before_folder}. To continue a file, send it with --files"
+        )
 
 
 def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
     others = [name for name in found.aside if RESUME_NAME not in name.split("/")]
     groups = [
         (found.written, f"written to {record.project}"),
+        (found.renamed, "given the suffix .txt, so that Python runs no member's code unread"),
         (found.folders, "made"),
         (found.modes, "with a changed execute bit"),
         (
@@ -259,8 +280,6 @@ def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
         yield f"no later run reuses the results that resume= has saved; a copy is in {found.aside_folder}"
     if found.omitted:
         yield f"left on the member, which keeps the folder for 14 days: {some_names(found.omitted)}"
-    if found.state is not None and not found.aside and not any(names for names, _ in groups):
-        yield "no new files"
 
 
 def _stayed_groups(stayed: dict[str, str]) -> Iterator[tuple[list[str], str]]:

@@ -78,6 +78,10 @@ class CollectedFiles:
     ----------
     state
         The script's state before its files were listed; None if the host does not have the script.
+    renamed
+        Those of the `written` files that have a further suffix, because Python could import them.
+    stale
+        The local files that keep their old content for that reason.
     beside
         For each file that the user has edited too, the name under which the script's version lies.
     spared
@@ -103,6 +107,8 @@ class CollectedFiles:
     backups: Path | None = None
     before_folder: Path | None = None
     written: list[str] = field(default_factory=list)
+    renamed: list[str] = field(default_factory=list)
+    stale: list[str] = field(default_factory=list)
     beside: dict[str, str] = field(default_factory=dict)
     spared: dict[str, str] = field(default_factory=dict)
     unsent: list[str] = field(default_factory=list)
@@ -190,6 +196,10 @@ class ProjectWriter:
                 self._keep_unsent(saved)
             self._write(name, saved, version, source)
             found.written.append(saved)
+            if saved != name:
+                found.renamed.append(saved)
+                if digest_of(self._places.path(name)) not in ("", version.digest):
+                    found.stale.append(name)
             if is_unsent:
                 found.unsent.append(saved)
         if not saved:
