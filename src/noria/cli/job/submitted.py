@@ -51,9 +51,11 @@ def farewell(record: ScriptRecord, state: ScriptState | None, prepaid: int) -> C
     """Tell the user that a script no longer needs this machine."""
     script = watching.script_values(record, state)
     job = record.job
+    # A host counts the preparation of the jail as running.
+    words = "is starting or running" if script["words"] == "is running" else script["words"]
     text = (
         f"job {job} is with {script['host_name']}, and ends by {format_time(record.grant.until)}. "
-        f"The script {script['words']}. You can leave.\n"
+        f"The script {words}. You can leave.\n"
         f"`noria job logs {job} --follow` shows its output, and `noria job collect {job}` fetches its files."
     )
     return CliOutput(text, {"job": job, "script": script, "prepaid_wei": str(prepaid)})

@@ -2,8 +2,8 @@
 
 `noria.native.driver` explains the terms, and has the member's side and the money.
 
-- `sending` submits: it reads the folder (`project`, `ignored`), chooses the host (`hosts`), orders the
-  driver's call, and fills the purse. `records` remembers each script on this machine.
+- `sending` submits: it reads the folder (`project`, `command`, `variables`), chooses the host (`hosts`),
+  orders the driver's call, and fills the purse. `records` remembers each script on this machine.
 - `link` asks the host. `watching` reads a script's state and log, and `collecting` brings its files home,
   where `placing` decides what becomes of each.
 - `ending` cancels a script, and returns its money.

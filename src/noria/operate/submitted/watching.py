@@ -40,6 +40,8 @@ class LogTooLong(HostFailed):
 def state_words(record: ScriptRecord, state: ScriptState | None) -> str:
     """Say what a script does, as the host tells it. None means that the host does not have it."""
     if state is None:
+        if record.lacks_purse and record.is_settled:
+            return "was not submitted, because `noria job submit` did not finish"
         if record.lacks_purse:
             return "is not submitted: `noria job submit` is still sending it, or has failed"
         return "is not there: its machine has deleted or lost it"
