@@ -37,9 +37,9 @@ KILL_SECONDS: Final = 5.0
 """The time in which a host kills a script that has ignored Ctrl-C."""
 WAIT_SECONDS: Final = 2.0
 REVIEW_SECONDS: Final = 30.0
+"""`list` spends at most this long on one script's money."""
 DUST_WEI: Final = NOR // 10_000
 """A smaller cost is only gas, whose digits would say nothing."""
-"""`list` spends at most this long on one script's money."""
 
 
 @dataclass(frozen=True, slots=True)
