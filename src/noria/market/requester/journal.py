@@ -16,7 +16,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final
 
-from noria.market.requester.journal_schema import ADDED_COLUMNS, SCHEMA, missing_columns
+from noria.market.requester.journal_schema import ADDED_COLUMNS, ADDED_TABLES, SCHEMA, missing_columns
 from noria.market.requester.lifecycle import owner
 from noria.market.requester.verification import evidence as stored
 from noria.market.requester.verification.verified_result import SignedReceipt
@@ -205,8 +205,8 @@ class JobJournal:
 
     def _prepare(self, database: sqlite3.Connection) -> None:
         """Create missing tables and columns."""
-        has_newest_table = database.execute("pragma table_info(top_ups)").fetchall()
-        if self._version(database) == VERSION and has_newest_table and not missing_columns(database):
+        has_tables = all(database.execute(f"pragma table_info({name})").fetchall() for name in ADDED_TABLES)
+        if self._version(database) == VERSION and has_tables and not missing_columns(database):
             return
         with transaction(database):
             # Check again: another process may have migrated the file meanwhile.

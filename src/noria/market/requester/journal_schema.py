@@ -60,6 +60,8 @@ create index if not exists top_ups_by_number on top_ups (chain, number);
 """
 
 
+ADDED_TABLES: Final = ("evidence", "top_ups")
+"""Tables that files of earlier releases lack."""
 ADDED_COLUMNS: Final = {
     "opening_nonce": "integer",
     "opening_block": "integer",
