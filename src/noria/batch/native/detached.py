@@ -178,7 +178,7 @@ class DetachedCommandExecutor(NativeExecutor):
             output_dir=output_dir,
         )
 
-    def may_leave(self) -> bool:
+    def can_leave(self) -> bool:
         """Return whether the miners have calls, and need this process no more."""
         held = self.stats().detached
         return held is not None and held.can_leave and held.calls > 0

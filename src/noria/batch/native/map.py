@@ -123,9 +123,9 @@ class CommandMap:
         is_resumable: bool,
         keeps_attempts: bool = False,
         window: int = IN_FLIGHT_MAX,
-        may_leave: Callable[[], bool] = bool,
+        can_leave: Callable[[], bool] = bool,
     ) -> None:
-        """Run the due lines, `window` at once, until all have ended, or all are ordered and it `may_leave`.
+        """Run the due lines, `window` at once, until all have ended, or all are ordered and it `can_leave`.
 
         After an error that is not a line's result, only wait for the ordered ones.
         """
@@ -147,7 +147,7 @@ class CommandMap:
                     with progress.paused():
                         self._count(*ended)
                         self.deliver_ready()
-                if self._in_flight and not self._may_order and may_leave():
+                if self._in_flight and not self._may_order and can_leave():
                     self.has_left = True
                     return
                 finished = self._total - len(self._open)

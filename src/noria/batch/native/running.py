@@ -192,7 +192,7 @@ def _run_due(calls: CommandMap, executor: NativeExecutor, command: NativeCommand
         run()
         return
     # The miners must get all calls before the user can leave.
-    run(window=len(calls.due), may_leave=executor.may_leave if calls.holds_back else bool)
+    run(window=len(calls.due), can_leave=executor.can_leave if calls.holds_back else bool)
     if calls.has_left:
         executor.leave()
 
