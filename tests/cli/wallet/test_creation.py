@@ -47,7 +47,7 @@ BEGINNING = {
 }
 """Arguments with which a faucet pays or nothing is spent, and arguments that need an earlier account."""
 FIRST_USE = {
-    *("wallet new", "wallet address", "wallet faucet", "job run", "model serve", "serve-model"),
+    *("wallet new", "wallet address", "wallet faucet", "job run", "job submit", "model serve", "serve-model"),
     *("network up", "network use", "network create", "network join"),
 }
 """They create the wallet, and a faucet or an invitation fills it. Their own tests begin without one."""
