@@ -22,17 +22,16 @@ from noria.market import sponsorship
 from noria.market.messages import Grant
 from noria.market.requester.errors import plain_text
 from noria.market.requester.inside import current_grant
+from noria.market.sponsor_requests import AdmitUntil, SponsorRequest
 from noria.market.sponsorship import (
     Admit,
     Admitted,
-    AdmitUntil,
     Declined,
     Outcome,
     Paid,
     Pay,
     Pending,
     Sponsor,
-    SponsorRequest,
     Unconfirmed,
 )
 from noria.network.names import is_name

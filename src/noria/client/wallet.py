@@ -25,7 +25,6 @@ from noria.execution.accounts import (
     StoredAccount,
     dev_accounts,
 )
-from noria.market.requester.inside import current_grant
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount, short_amount
@@ -280,6 +279,8 @@ async def request_funds(
     ChainAccessError, SavedNetworkError
         If the transaction fails or is unconfirmed, or the saved network is unreadable.
     """
+    from noria.market.requester.inside import current_grant
+
     if current_grant() is not None:
         from noria.client.purse import purse_refusal
 

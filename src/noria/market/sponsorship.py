@@ -13,8 +13,6 @@ from msgspec import Meta, Struct
 
 from noria._core import InvalidKey
 from noria.bindings.access import TransactionResult
-from noria.bindings.typed_data import signer_of
-from noria.market.messages import Grant
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey, recover_address
 
@@ -22,7 +20,6 @@ METHOD: Final = "noria_groupPay"
 CONTEXT: Final = METHOD.encode()
 """The context of a request's seal. That of a reply is its request."""
 ADMIT_TAG: Final = b"noria/admit/1"
-ADMIT_UNTIL_TAG: Final = b"noria/admit-until/1"
 WRONG_CODE: Final = -32041
 """The JSON-RPC error code for a request that fails authentication."""
 STORE_UNUSABLE: Final = -32042
@@ -75,30 +72,6 @@ class Admit(Struct, frozen=True, tag=True):
             return False
 
 
-class AdmitUntil(Struct, frozen=True, tag=True):
-    """Asks a founder to make a driver's account a member while its grant lives.
-
-    The signature has a tag of its own, so that it is never valid for `Admit`, which is permanent.
-    """
-
-    grant: Grant
-    signature: bytes
-
-    @classmethod
-    def signed(cls, account: PrivateKey, grant: Grant, invitation_key: bytes) -> AdmitUntil:
-        """Return the request of a grant's account for one invitation."""
-        return cls(grant, account.sign(blake3(ADMIT_UNTIL_TAG + invitation_key)))
-
-    @property
-    def account(self) -> bytes:
-        """The account to admit."""
-        return self.grant.account
-
-    def is_signed(self, invitation_key: bytes) -> bool:
-        """Return whether the account has made the request for this invitation."""
-        return signer_of(blake3(ADMIT_UNTIL_TAG + invitation_key), self.signature) == self.account
-
-
 class Admitted(Struct, frozen=True, tag=True):
     """The account is a member."""
 
@@ -125,5 +98,4 @@ class Unconfirmed(Struct, frozen=True, tag=True):
     reason: Annotated[str, Meta(max_length=1_000)]
 
 
-SponsorRequest = Pay | Admit | AdmitUntil
 Outcome = Paid | Admitted | Pending | Declined | Unconfirmed

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from noria.bindings.members import is_member
 from noria.client import sponsors
 from noria.market.miner.grants import LIFE_SECONDS_MAX
-from noria.market.sponsorship import Admit, AdmitUntil, Pay, Pending, Sponsor
+from noria.market.sponsor_requests import AdmitUntil
+from noria.market.sponsorship import Admit, Pay, Pending, Sponsor
 from noria.native.driver.account import admit_for_old, make_grant
 from noria.node.group import driver_admissions, payer
 from noria.node.group import issued as store

@@ -22,7 +22,8 @@ from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
 from noria.market.messages import Grant
 from noria.market.miner.grants import LIFE_SECONDS_MAX, GrantWatch, StoredGrant
-from noria.market.sponsorship import Admitted, AdmitUntil, Declined
+from noria.market.sponsor_requests import AdmitUntil
+from noria.market.sponsorship import Admitted, Declined
 from noria.node.group.errors import GroupError
 from noria.node.group.issued import Issued, IssuedInvitations
 from noria.primitives.addresses import checksum_address

@@ -16,17 +16,8 @@ import structlog
 from noria.bindings.access import ChainAccessError, HistoryAccess, InsufficientFunds
 from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
-from noria.market.sponsorship import (
-    Admit,
-    AdmitUntil,
-    Declined,
-    Outcome,
-    Paid,
-    Pay,
-    Pending,
-    SponsorRequest,
-    Unconfirmed,
-)
+from noria.market.sponsor_requests import AdmitUntil, SponsorRequest
+from noria.market.sponsorship import Admit, Declined, Outcome, Paid, Pay, Pending, Unconfirmed
 from noria.node.group.admissions import Admissions
 from noria.node.group.driver_admissions import DriverAdmissions
 from noria.node.group.errors import GroupError, StoreUnusable
