@@ -8,7 +8,7 @@ from noria.bindings.market.values import Job, JobState
 from noria.bindings.market.views import read_assignments
 from noria.client.job.guard import GRACE_SECONDS, RETRY_SECONDS
 from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.store import job_values
+from noria.client.stored_jobs.store import job_values, view_of
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_contract import JobContract
@@ -199,10 +199,19 @@ def _check_charges(desk: Desk, turn: Turn, charges: Counter[tuple[int, bytes]]) 
         desk.world.require(is_once, "no call is charged twice", f"call {number} is charged {counts} times")
 
 
+def _charge_shown(row) -> int:
+    values = job_values(row)
+    names_promise = any("promised before a reorganisation" in line for line in values["charges"])
+    return int(values["spent_wei"]) - (int(view_of(row).promised) if names_promise else 0)
+
+
 async def _check_listing(desk: Desk, job: Job) -> None:
-    """``noria job list`` shows what the chain has charged, also if a miner has not committed all."""
+    """``noria job list`` shows what the chain has charged, also if a miner has not committed all.
+
+    It adds what the job has promised under its former numbers, and names that part.
+    """
     found = await read_job_on_chain(desk.chain.direct.access, job.number)
     rows = [row for row in desk.rows() if PrivateKey(row.session_key).address == job.session_key]
-    shown = sum(int(job_values(with_chain(row, found))["spent_wei"]) for row in rows)
+    shown = sum(_charge_shown(with_chain(row, found)) for row in rows)
     is_true = shown == found.committed
     desk.world.require(is_true, "the list of jobs shows what they cost", f"{shown} for {found.committed} wei")
