@@ -1,5 +1,7 @@
 """A method that cannot be sent stops only the calls that name it."""
 
+import copyreg
+
 import pytest
 
 from noria.work.capture import methods
@@ -86,6 +88,13 @@ def test_a_method_that_a_call_needs_is_still_refused(module):
     ):
         with pytest.raises(CannotTravel, match="multiprocessing"):
             capture(function).call(arguments)
+
+
+def test_an_argument_that_names_an_omitted_method_is_refused_beside_dask(module, monkeypatch):
+    hooks = pytest.importorskip("tblib.pickling_support")
+    monkeypatch.setitem(copyreg.dispatch_table, CannotTravel, hooks.pickle_exception)
+    with pytest.raises(CannotTravel, match="multiprocessing"):
+        capture(module.Survey().score).call([module.start])
 
 
 def test_a_method_that_another_runtime_can_take_is_kept(tmp_path):

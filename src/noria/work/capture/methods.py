@@ -9,7 +9,6 @@ This is the last resort. Whatever can be sent in another way, as for the scienti
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable, Container
 from dataclasses import replace
 from functools import cache, cached_property
@@ -49,7 +48,14 @@ def or_without_methods(encode: Callable[[CaptureOptions], T], options: CaptureOp
             if not error.method or not is_new or len(omitted) >= OMITTED_MAX:
                 raise
             # The copy has no traceback, which would keep the whole walk alive.
-            options = replace(options, omitted_methods=(*omitted, copy.copy(error)))
+            options = replace(options, omitted_methods=(*omitted, _copy_of(error)))
+
+
+def _copy_of(error: CannotTravel) -> CannotTravel:
+    """Copy a refusal. Once Dask has loaded tblib, `copy.copy` would let both share their attributes."""
+    result = type(error).__new__(type(error), *error.args)
+    vars(result).update(vars(error))
+    return result
 
 
 def methods_of(kind: type) -> dict[int, str]:
@@ -88,6 +94,6 @@ def refuse_omitted(graph: FunctionCapture, names: Container[object], user: str) 
     """Raise the refusal of an omitted method that has one of these names. `user` is the method that asks."""
     for error in graph.options.omitted_methods:
         if error.method.rpartition(".")[2] in names:
-            refusal = copy.copy(error)
+            refusal = _copy_of(error)
             refusal.method = user
             raise refusal
