@@ -354,7 +354,8 @@ def test_the_clients_own_paths_lead_to_the_model(cache, is_in_project, monkeypat
     def read(folder, file):
         return load(), Path(held).read_text(), (folder / "weights").read_text(), file.read_text()
 
-    with NativeExecutor.local(files=[TINY], env={"HF_HUB_CACHE": str(cache)}) as executor:
+    # With a place for files, the link to the cache must not pass for one that the call has made.
+    with NativeExecutor.local(files=[TINY], output="out", env={"HF_HUB_CACHE": str(cache)}) as executor:
         assert str(cache) not in executor.submit(lambda: str(os.environ)).result()
         for _ in range(2):
             assert executor.submit(read, snapshot, Path(held)).result() == ("first",) * 4

@@ -38,6 +38,7 @@ LEVEL = re.compile(r"\.noria-up-([1-9][0-9]?)/")
 _PLACE_BYTES_MAX = 2048
 _PACKED_BYTES_MAX = 4600
 """So many fit into `worker.GONE_BYTES_MAX` as Base64."""
+LINKS_LOST = "links to folders or to nothing do not return, so make them yourself"
 _LINKS_SHOWN_MAX = 4
 _ROUNDING_NS = 2 * 10**9
 """A program may round the present time so far before it gives that to a file, as zip does."""
@@ -139,7 +140,7 @@ class WorkingFolder:
             self._columns = self._columns_of([paths[name] for name in sorted(paths) if name[-1] != "/"])
             if self._links:
                 shown = ", ".join(repr(name[-45:]) for name in sorted(self._links)[:_LINKS_SHOWN_MAX])
-                lost.append(f"links to folders or to nothing do not return, so make them yourself: {shown}")
+                lost.append(f"{LINKS_LOST}: {shown}")
         self._links = []
         return paths
 
@@ -295,7 +296,7 @@ class WorkingFolder:
         if os.path.isdir(path) and not os.path.realpath(path).startswith((self.top, FILES)):
             lost.append(f"{name!r} is only a link to a folder")
         # Hidden names would not return anyway. Those of the levels are among them.
-        elif entry.is_symlink() and "/." not in "/" + LEVEL.sub("", name):
+        elif entry.is_symlink() and "/." not in "/" + LEVEL.sub("", name) and not _is_norias_link(path):
             self._links.append(name)
         return False
 
@@ -396,3 +397,8 @@ def empty(folder: str, kept: Collection[str] = ()) -> None:
                 os.unlink(path)
         if current != folder:
             os.rmdir(current)
+
+
+def _is_norias_link(path: str) -> bool:
+    """Return whether the bootstrap has made a link, as it does for a model's cache."""
+    return os.readlink(path).startswith(f"{FILES}/.noria/")
