@@ -25,7 +25,7 @@ from noria.market.miner import assignment, assignment_table, interval_set, self_
 from noria.market.miner import service as miner_service
 from noria.market.miner.payment import settlement
 from noria.market.miner.scheduling import turns
-from noria.market.miner.storage import blob_cache, journal, pieces
+from noria.market.miner.storage import blob_cache, journal, orders, pieces
 from noria.market.miner.storage import folders as folder_store
 from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import BURST_UNITS
@@ -238,6 +238,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "Settler._credits": at_most(interval_set.RANGES_MAX),
     "Settler._done": at_most(interval_set.RANGES_MAX),
     "Settler._not_before": at_most(interval_set.RANGES_MAX),
+    "StoredOrders.sizes": at_most(orders.BYTES_MAX // orders.ROW_BYTES_MIN),
     "MinerJournal._waiting": of(journal, "WAITING_MAX", more=1_000),
     "MinerJournal._waiters": of(journal, "WAITING_MAX", more=1_000),
     "OutputStore._assignments": at_most(JOBS),

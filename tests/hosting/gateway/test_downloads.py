@@ -33,6 +33,8 @@ daemon off; master_process off; pid {0}/pid; events {{}}
 http {{
     access_log off; client_body_temp_path {0}; proxy_temp_path {0}; fastcgi_temp_path {0};
     uwsgi_temp_path {0}; scgi_temp_path {0};
+    # After some errors, nginx closes a connection that it has promised to keep.
+    keepalive_timeout 0;
     server {{ listen unix:{0}/socket; root {0}; }}
 }}
 """

@@ -93,7 +93,7 @@ async def page_data(node: str | None = None) -> list[object]:
         return answers
 
 
-def test_a_secret_reaches_its_call_and_is_stored_only_in_an_order_book(
+def test_a_secret_reaches_its_call_and_is_stored_only_with_a_detached_order(
     server, tmp_path, monkeypatch, capfd, recwarn
 ):
     warnings.simplefilter("always")
@@ -127,7 +127,10 @@ def test_a_secret_reaches_its_call_and_is_stored_only_in_an_order_book(
         detached.submit(log_in, "return").result()
         waiting = detached.submit(log_in, "wait")
         assert [server.outcome() for _ in range(2)] == [value.encode()] * 2
-        (book,) = {path.parent for path in files_with(value, tmp_path)}
+        holders = files_with(value, tmp_path)
+        at_miners = {path for path in holders if path.is_relative_to(tmp_path / "NORIA_NODE")}
+        assert {path.stat().st_mode & 0o777 for path in at_miners} == {0o600}
+        (book,) = {path.parent for path in holders - at_miners}
         waiting.stop()
 
     for words in (
@@ -143,6 +146,8 @@ def test_a_secret_reaches_its_call_and_is_stored_only_in_an_order_book(
         shown.append(done)
     pages = asyncio.run(page_data())
     assert "logging in" in repr(pages)
+    # The miner keeps the order of a detached call until that ends.
+    assert noria("job", "cancel", "2").returncode == 0
     assert noria("network", "down", "--dir", tmp_path / "NORIA_NODE").returncode == 0
     text = repr([shown, pages, capfd.readouterr(), [each.message for each in recwarn]]).encode()
     assert b"cdn.noria.test is not listed" in text
