@@ -209,9 +209,7 @@ async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
     async with requester_access(node) as access:
         record = records.find_record(number) or await ending.recover_record(access, number, Path.cwd())
         if record is None:
-            raise BadArgument(
-                f"job {number} is no submitted script of yours, and no folder: see `noria job list`"
-            )
+            raise BadArgument(f"job {number} is neither a script of yours nor a folder: see `noria job list`")
         if waits and not record.is_collected:
             note(f"waiting for the script's end, at most until {format_time(record.grant.until)}")
         try:

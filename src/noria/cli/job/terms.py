@@ -122,7 +122,7 @@ class JobTermOptions:
         if self.on and self.miners is not None:
             raise BadArgument("--on sets the number of miners: remove --miners")
         machines = comma_separated(self.on)
-        # An unset variable of a shell must not send the work to anybody.
+        # An empty value, as from an unset shell variable, must not mean "any machine".
         if self.on and not machines:
             raise BadArgument("--on names no machine: name one, or remove the option")
         return {

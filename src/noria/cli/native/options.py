@@ -196,7 +196,7 @@ class CallOptions:
         for option, value in limits.items():
             if value is not None and not self.native:
                 raise BadArgument(f"{option} needs --native: remove the option")
-        # An unset variable of a shell must not send the calls to any machine.
+        # An empty value, as from an unset shell variable, must not mean "any machine".
         if self.labels and not comma_separated(self.labels):
             raise BadArgument("--labels names no label: name one, or remove the option")
 

@@ -32,7 +32,7 @@ class MachineDirectory:
     """The machines that one executor has chosen. `key` is its wallet's.
 
     A name keeps its first address, whatever the machines call themselves later. The methods raise
-    `InvalidOption`, `NoMachine` if the wallet is no member, and `ChainAccessError`.
+    `InvalidOption`, `NoMachine` if the wallet is not a member, and `ChainAccessError`.
     """
 
     def __init__(self, access: ChainAccess, key: PrivateKey) -> None:

@@ -201,7 +201,8 @@ class Grants:
         """Return once a further grant has reached its end, even if a request has noticed that first."""
         while True:
             await asyncio.sleep(EXPIRY_SECONDS)
-            before, self._looked_at = self._looked_at, self._clock()
+            before = self._looked_at
+            self._looked_at = self._clock()
             if any(before < each.stored.grant.until <= self._looked_at for each in self._watches.values()):
                 return
 
