@@ -24,7 +24,6 @@ def test_values_wrap_in_a_terminal_but_commands_stay_whole(monkeypatch, capsys):
     monkeypatch.setattr(render, "_terminal_columns", lambda: 33)
     lines = ["open:  it waits, so run", "       `noria job cancel 1`. Then", "       rest"]
     assert render.prose_fields(rows).splitlines() == lines
-    assert render.hanging_lines(render.fields(rows), 7).splitlines() == lines
 
 
 def test_the_prices_fit_80_columns():

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from noria.client.providers.network_access import FINALITY_LAG_MAX
+from tests.cli.command import unwrapped
 from tests.lab.group import add_workstations, finish_job, miner_of, start_founding, start_job, wait_for_final
 from tests.lab.machines import wait_for
 from tests.lab.scenario_lab import lab as lab
@@ -80,4 +81,4 @@ def test_a_laptops_job_outlives_the_branch_of_a_founder_that_woke_first(lab: Lab
     wait_for_final(founders, early.ask("noria_epoch") + 1)
     (laptop.home / "end").touch()
     job.finish()
-    assert "its charges do not count here" in laptop.noria("job list").finish()
+    assert "its charges do not count here" in unwrapped(laptop.noria("job list").finish())

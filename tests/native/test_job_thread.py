@@ -17,7 +17,7 @@ from noria.native.calls import PROGRAM, Call, pack_header
 from noria.native.client.thread import NOT_OPEN, NativeJobThread
 from noria.native.outputs import split_output
 from noria.primitives.addresses import parse_address
-from tests.cli.command import noria
+from tests.cli.command import noria, unwrapped
 from tests.client.runtime import python_runtime
 from tests.client.state_script import SCRIPT, SECONDS, run_script
 from tests.market.requester.fakes import content_of
@@ -97,7 +97,7 @@ def test_a_member_gets_its_files_and_every_summary_says_not_verified(tmp_path):
     ):
         outcome = noria(*command.split())
         assert outcome.returncode == 0, outcome
-        assert "not verified" in outcome.stdout + outcome.stderr
+        assert "not verified" in unwrapped(outcome.stdout + outcome.stderr)
         assert ("a log" in outcome.stdout) == (command == "job logs")
 
     miner = parse_address(json.loads(noria("job", "show", "--json").stdout)["places"][0]["miner"])

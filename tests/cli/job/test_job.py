@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from noria.cli.job.running import summary
+from noria.cli.shared.columns import columns_of
 from noria.client.machines import known
 from noria.client.providers.light.folder import genesis_root_of
 from noria.execution.spec.chain_spec import ChainSpec
@@ -74,6 +75,11 @@ def add(journal: JobJournal, number: int | None, state: str, found: JobView | No
     return row
 
 
+def rows_of(listing: str) -> list[str]:
+    """Return the lines of a list without the texts that stand below them."""
+    return [line for line in listing.splitlines() if not line.startswith(" " * 8)]
+
+
 def test_jobs_are_listed_the_latest_first(journal: JobJournal, run: Run) -> None:
     add(journal, 5, "closed", view(state="closed", done=10))
     add(journal, 6, "running", view(), pid=os.getpid())
@@ -81,8 +87,8 @@ def test_jobs_are_listed_the_latest_first(journal: JobJournal, run: Run) -> None
     add(journal, None, "opening", None)
     done = run("list")
     assert done.returncode == 0
-    assert "recovered by your next job, or by `noria job cancel JOB`" in done.stderr
-    lines = done.stdout.splitlines()
+    assert "recovered by your next job, or by `noria job cancel JOB`" in unwrapped(done.stderr)
+    lines = rows_of(done.stdout)
     assert [line.split()[:2] for line in lines[1:]] == [
         ["-", "left"],
         ["9", "left"],
@@ -96,6 +102,25 @@ def test_jobs_are_listed_the_latest_first(journal: JobJournal, run: Run) -> None
     assert [job["job"] for job in found] == [None, 9, 6, 5]
     assert found[1]["spent_wei"] == str(NOR // 10)
     assert found[2]["process"] == os.getpid()
+
+
+@pytest.mark.parametrize("units", [10, 10**30])
+def test_list_and_show_fit_80_columns_and_lose_no_word(
+    journal: JobJournal, run: Run, monkeypatch: pytest.MonkeyPatch, units: int
+) -> None:
+    title = " ".join(["sweep.py", *["実験"] * 40, "--last"])
+    row = add(journal, 7, "running", view(is_native=True, units=units, problem="all is lost " * 20))
+    journal._do("update jobs set title = ? where id = ?", (title, row))
+    listed = run("list")
+    monkeypatch.delenv("NORIA_NODE")
+    shown = run("show")
+    for done in (listed, shown):
+        assert max(map(columns_of, (done.stdout + done.stderr).splitlines())) <= 80
+        assert title in unwrapped(done.stdout)
+        assert "native results are not verified" in unwrapped(done.stdout)
+        assert f"{units:,}" in done.stdout
+        assert done.stderr
+    assert json.loads(run("show", "--json").stdout)["title"] == title
 
 
 def test_jobs_that_need_nothing_are_only_listed(journal: JobJournal, run: Run) -> None:
@@ -119,7 +144,7 @@ def test_a_job_is_shown_without_a_chain_too(
     assert shown.returncode == 0, shown
     assert "state:      left, all is lost" in shown.stdout
     assert "choose:     lot" in shown.stdout
-    assert f"{checksum_address(MINER.address)} 3 units, 0.1 NOR earned; ready" in shown.stdout
+    assert f"{checksum_address(MINER.address)} 3 units, 0.1 NOR earned; ready" in unwrapped(shown.stdout)
     assert "on-chain state unavailable" in shown.stderr
     assert json.loads(run("show", "7", "--json").stdout)["chain"] is None
 
@@ -253,7 +278,7 @@ def test_the_jobs_of_a_deleted_network_are_hidden(journal: JobJournal, run: Run,
     )
     assert noria_here(capsys, "network", "down", "--dir", network.folder, "--remove").returncode == 0
     listed = run("list")
-    assert [line.split()[:2] for line in listed.stdout.splitlines()[1:]] == [["5", "closed"]]
+    assert [line.split()[:2] for line in rows_of(listed.stdout)[1:]] == [["5", "closed"]]
     assert "deleted networks are hidden" in listed.stderr
     assert run("list", "--all").stdout.splitlines()[1].split()[:2] == ["9", "deleted"]
     for command in ("show", "explain", "cancel"):

@@ -238,7 +238,7 @@ def test_the_page_follows_a_script_whose_money_returns_while_its_host_is_off(
     assert Path("rows").read_text() == "step\nstep\n"
 
     second.output("down")
-    assert "unknown state" in laptop.run("list").stderr
+    assert "unknown state" in unwrapped(laptop.run("list").stderr)
     assert_one_line_error(laptop.run("collect", job), 1, "does not answer")
     assert "are back in your wallet" in laptop.output("cancel", job)
     second.output("up")
@@ -290,7 +290,7 @@ def test_parallel_scripts_for_bash_each_get_their_variable(computer: Computers) 
         assert laptop.run("logs", job, "--follow").returncode == min(seed, 1)
     listed = laptop.run("list")
     print(listed.stdout, listed.stderr)
-    assert listed.stderr.count("has ended with exit code") == 3
+    assert unwrapped(listed.stderr).count("has ended with exit code") == 3
     for record in laptop.records():
         print(laptop.run("collect", record.job).stdout)
     assert [Path(f"out{seed}").read_text() for seed in range(3)] == ["1 2 3\n"] * 3

@@ -34,7 +34,7 @@ from noria.work.functions import capture, decode_result
 from noria.work.pool.channel import Channel
 from noria.work.units.sealing import JobKey, rounded_fuel
 from noria.work.workers import ProgramSource, UnitFuture
-from tests.cli.command import assert_one_line_error, noria_here
+from tests.cli.command import assert_one_line_error, noria_here, unwrapped
 from tests.client.confidential.bans import banned
 from tests.client.enclave_world import BONDED, UNBONDED, WAIT_SECONDS, confidential, enclave_world
 from tests.client.network_world import UNIT_FUEL_MAX
@@ -529,7 +529,7 @@ def test_the_command_resumes_only_with_its_rule(world, capsys, tmp_path, monkeyp
     verify = ("receipt", "verify", receipts / f"{records[0]['sealed_unit']}.json")
     for words in (verify, *(("job", name) for name in ("list", "show", "explain", "logs", "receipts"))):
         shown = noria_here(capsys, *words)
-        assert (shown.returncode, NOTICE in shown.stdout + shown.stderr) == (0, True), shown
+        assert (shown.returncode, NOTICE in unwrapped(shown.stdout + shown.stderr)) == (0, True), shown
 
     output.write_text(lines[0].replace("simulated", "attested"))
     assert_one_line_error(noria_here(capsys, *command), 2, "belongs to a confidential run")

@@ -19,7 +19,7 @@ from noria.client.providers.light.folder import genesis_root_of
 from noria.client.providers.local_network import NoNode
 from noria.operate.web import jobs as web
 from noria.work.units.receipts import Status
-from tests.cli.command import assert_one_line_error, noria_here
+from tests.cli.command import assert_one_line_error, noria_here, unwrapped
 from tests.client.disputes.world import CHARGED, LIAR, WALLET
 from tests.client.runtime import python_runtime
 from tests.contracts.market import key_of
@@ -55,8 +55,8 @@ def test_the_commands_lead_from_a_finding_to_the_refund(world, run):
     assert done.returncode == 0, done
     [row] = json.loads(done.stdout)["disputes"]
     assert row["refunded_wei"] == str(CHARGED)
-    shown = run("job", "show").stdout
-    assert all(line in shown for line in row["story"])
+    shown = unwrapped(run("job", "show").stdout)
+    assert all(unwrapped(line) in shown for line in row["story"])
     for name in "1", unit[:8], f"0x{unit.upper()}\n":
         assert "127 of 127 seats: ok" in run("court", "show", name).stdout
     case = json.loads(run("court", "show", "--json").stdout)

@@ -14,7 +14,7 @@ import pytest
 
 from noria import NativeExecutor, Pool, RunChanged
 from noria.native.client.retries.record import AttemptRecord
-from tests.cli.command import assert_one_line_error, noria
+from tests.cli.command import assert_one_line_error, noria, unwrapped
 from tests.native.detached.sleepers import sleeper
 from tests.native.thread_network import _network  # noqa: F401
 from tests.node.networks import wait_for
@@ -242,7 +242,8 @@ def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():
         process.send_signal(signal.SIGINT)
         assert "goes on: 6 calls are at 1 miner" in process.stderr.read()
     for command in ("job list", "job explain", "wallet balance"):
-        assert "at the last contact, 6 calls were at 1 miner, with up to 36 NOR prepaid" in output(command)
+        said = unwrapped(output(command))
+        assert "at the last contact, 6 calls were at 1 miner, with up to 36 NOR prepaid" in said
     assert "goes on: 6 calls" in output("job collect sweep")
     assert_one_line_error(noria("job", "collect", "sweep", "--forget", "0x" + "11" * 20), 2, "has no calls")
     assert "the rest is paid back" in output("job cancel")

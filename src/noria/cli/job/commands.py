@@ -17,7 +17,7 @@ from noria.cli.job.report import describe_job, job_table, refund_notes
 from noria.cli.shared.columns import fitted
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.cli.shared.output import CliOutput, fitted_warnings, note, warn
+from noria.cli.shared.output import CliOutput, fitted_note, fitted_warnings, warn
 from noria.client.machines.known import recall_names
 from noria.client.providers.local_network import NoNode
 from noria.client.stored_jobs.chain import (
@@ -65,6 +65,11 @@ async def list_jobs(
 
     This also returns the money of submitted scripts that have ended, and `--all` finds forgotten ones.
     """
+    with fitted_warnings():
+        await _list_jobs(node, everything=everything, json_output=json_output)
+
+
+async def _list_jobs(node: str | None, *, everything: bool, json_output: bool) -> None:
     with opened_journal() as journal:
         jobs, chain = await listed_jobs(journal, node, 1_000_000 if everything else LIST_LIMIT, warn)
         for genesis_root in {each.chain for each in jobs}:
@@ -80,19 +85,24 @@ async def list_jobs(
     if everything and chain is not None and not json_output:
         remarks += await submitted.lost_scripts(node)
     if len(rows) < len(jobs):
-        note("the jobs of deleted networks are hidden: `noria job list --all` shows them")
+        fitted_note("the jobs of deleted networks are hidden: `noria job list --all` shows them")
     CliOutput(job_table(rows), {"jobs": rows}, indent=2).print(as_json=json_output)
     if json_output:
         return
     if not jobs:
-        note("no jobs yet: start one with `noria job run SCRIPT --map FILE`")
+        fitted_note("no jobs yet: start one with `noria job run SCRIPT --map FILE`")
     for line in [*remarks, *refund_notes(rows)]:
-        note(line)
+        fitted_note(line)
 
 
 @command(app, "show", examples=["noria job show", "noria job show 12 --json"])
 async def show(number: JobArgument = None, node: NodeOption = None, json_output: JsonOption = False) -> None:
     """Show a job's spending, progress, miners and disputes."""
+    with fitted_warnings():
+        await _show(number, node, json_output=json_output)
+
+
+async def _show(number: int | None, node: str | None, *, json_output: bool) -> None:
     with opened_journal() as journal:
         stored = await submitted.locate_job(journal, node, number)
         recall_names(stored.chain)
@@ -105,7 +115,7 @@ async def show(number: JobArgument = None, node: NodeOption = None, json_output:
     values |= await submitted.script_of(stored, node)
     CliOutput(describe_job(values), values, indent=2).print(as_json=json_output)
     if problem and not json_output:
-        note(problem)
+        fitted_note(problem)
 
 
 @command(app, "explain", examples=["noria job explain", "noria job explain 12"])

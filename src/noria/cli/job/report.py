@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from noria.cli.shared.render import TextTableColumn, hanging_lines, prose_fields, table
+from noria.cli.shared.columns import WIDTH, columns_of, fitted
+from noria.cli.shared.render import TextTableColumn, table
 from noria.client.stored_jobs.store import ELSEWHERE
 from noria.market.requester.journal import DELETED
 from noria.market.requester.machine_names import machine_of, person_name
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import parse_address
 from noria.primitives.formatting import count_of, memory_size, short_amount
+from noria.primitives.text import one_line
 from noria.work.results.decode import printable
 
 _REFUNDS: Final = {
@@ -26,13 +28,28 @@ _COLUMNS: Final[list[TextTableColumn | str]] = [
     "opened",
     "title",
 ]
+_INDENT: Final = " " * 8
 
 
 def job_table(rows: list[dict[str, Any]]) -> str:
-    """Return one line for each job below a heading, or nothing without jobs."""
+    """Return a row for each job below a heading, or nothing without jobs.
+
+    If the last column is too wide, its texts stand below their rows instead.
+    """
     if not rows:
         return ""
-    return hanging_lines(table(_COLUMNS, map(_job_cells, rows)), indent=8)
+    cells = [_job_cells(row) for row in rows]
+    whole = table(_COLUMNS, cells)
+    if all(columns_of(line) <= WIDTH for line in whole.split("\n")):
+        return whole
+    heads = table(_COLUMNS[:-1], (each[:-1] for each in cells)).split("\n")
+    texts = ["", *(str(each[-1]) for each in cells)]
+    lines = []
+    for head, text in zip(heads, texts, strict=True):
+        lines += [head] if columns_of(head) <= WIDTH else fitted(head, rest=_INDENT)
+        if text:
+            lines += fitted(text, _INDENT, _INDENT)
+    return "\n".join(lines)
 
 
 def _job_cells(row: dict[str, Any]) -> list[object]:
@@ -57,7 +74,7 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
     parts += row["charges"]
     if row["other_chain"] and row["state"] != DELETED:
         parts.append(f"on another chain ({row['node']})")
-    return [number, printable(state), units, spent, budget, opened, printable("; ".join(parts))]
+    return [number, printable(state), units, spent, budget, opened, one_line(printable("; ".join(parts)))]
 
 
 def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
@@ -78,7 +95,14 @@ def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
 def describe_job(answer: dict[str, Any]) -> str:
     """Return a job's JSON values as a list of fields."""
     fields = _script_fields(answer) if "script" in answer else _job_fields(answer)
-    return prose_fields([(f"{name}:", printable(str(value))) for name, value in fields], width=11, gap=1)
+    lines = []
+    for name, value in fields:
+        label = f"{name}:".ljust(11) + " "
+        indent = " " * len(label)
+        for paragraph in printable(str(value)).split("\n"):
+            lines += fitted(paragraph, label, indent)
+            label = indent
+    return "\n".join(lines)
 
 
 def _script_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:

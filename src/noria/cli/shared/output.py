@@ -63,6 +63,11 @@ def note(message: str) -> None:
     typer.echo(one_line(message), err=True)
 
 
+def fitted_note(message: str) -> None:
+    """Print a remark below a report on standard error, within 80 columns."""
+    typer.echo(fitted_text(message), err=True)
+
+
 def warn(message: str) -> None:
     """Print a warning on standard error."""
     text = f"warning: {one_line(message)}"

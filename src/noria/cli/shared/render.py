@@ -57,11 +57,6 @@ def prose_fields(rows: Iterable[tuple[str, str]], *, width: int = 0, gap: int = 
     return fields(cells, width=width, gap=gap)
 
 
-def hanging_lines(text: str, indent: int) -> str:
-    """Continue each line that is too long for the terminal after `indent` spaces, as `prose_fields` does."""
-    return prose_fields(((line[:indent], line[indent:]) for line in text.split("\n")), gap=0)
-
-
 def _terminal_columns() -> int:
     try:
         return os.get_terminal_size(sys.stdout.fileno()).columns or sys.maxsize
