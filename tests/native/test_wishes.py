@@ -2,7 +2,9 @@
 
 import asyncio
 from contextlib import closing
+from functools import partial
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -15,9 +17,12 @@ from noria.market.messages import (
     encode_message,
     native_digest,
 )
+from noria.market.miner import replay
+from noria.market.miner.context import MinerContext
 from noria.market.requester.assignment.connection import AGENT_SECONDS
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.machine_wish import MachineWish
+from noria.native.client import search
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.labels import knows_labels
 from noria.native.client.search import NativeSearch
@@ -27,6 +32,7 @@ from tests.market.miner.fake_chain import ROOT as MINERS_ROOT
 from tests.market.miner.world import a_miner
 from tests.market.requester.fakes import PREVIOUS, ROOT, TODAY, key_of
 from tests.native.detached.detached_group import group as group
+from tests.native.detached.world import until
 from tests.native.fake_miners import Chain, Miner, Network, Submitted, call_of, ended, native_job, now
 from tests.native.miner_world import World
 from tests.native.virtual_jobs import miner_of, virtual
@@ -117,3 +123,36 @@ async def test_a_detached_call_keeps_its_machine_without_its_script(group):
     await group.detach(range(3), wish=wish)
     with closing(OrderBook(group.folder)) as book:
         assert {(order.miner, order.unit.work.wish) for order in book.orders()} == {(*wish.miners, wish)}
+
+
+@pytest.mark.long
+async def test_a_stored_call_does_not_start_where_its_label_was_withdrawn(group, monkeypatch):
+    def give_labels(*labels):
+        monkeypatch.setattr(
+            "tests.inference.streaming.world.MinerContext", partial(MinerContext, labels=labels)
+        )
+
+    monkeypatch.setattr(search, "knows_labels", AsyncMock(return_value=True))
+    monkeypatch.setattr(replay, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(replay, "ALONE_SECONDS", 0)
+    wishes = {0: MachineWish(), 1: GPU, 2: MachineWish(labels=frozenset(["ssd"]))}
+    give_labels("gpu", "ssd")
+    await group.start(1)
+    async with group.client() as client:
+        for name, wish in wishes.items():
+            client.submit([name], wish=wish)
+        await client.can_leave()
+    await group.stop(0)
+    give_labels("ssd")
+    (machine,) = group.machines
+    machine.runs.clear()
+    await group.miners[0].start()
+    group.finish()
+    await until(lambda: b"2" in machine.finished)
+    async with group.client() as client:
+        for name, wish in wishes.items():
+            client.submit([name], wish=wish)
+        await client.ended()
+    assert sorted(machine.finished) == [b"0", b"2"]
+    assert set(client.results) == {0, 2}
+    assert "lacks the label gpu" in str(client.errors[1])

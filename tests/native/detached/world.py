@@ -125,6 +125,7 @@ class Client:
             notices=notices,
             folder="sweep",
             survey=survey,
+            ask_offer=lambda miner: self.search.offer_of(miner, ""),
         )
         config = replace(world._config(0), tops_up=group.tops_up)
         config = replace(config, patience=patience, plan=replace(config.plan, budget=budget))

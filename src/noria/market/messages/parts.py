@@ -17,6 +17,7 @@ from noria.market.messages.fields import (
     Count,
     Fuel,
     Hash,
+    Labels,
     Message,
     Name,
     Reason,
@@ -78,6 +79,9 @@ class Unit(Message, frozen=True, omit_defaults=True):
         The program id of a runtime that replaces the job's program. See `RUNTIME_KIND`.
     files
         The content of `folder`, in place of an upload.
+    labels
+        The labels that a native call needs. Only a miner that has offered them gets this field, because
+        release 0.7.0 refuses it.
     """
 
     number: Count
@@ -87,6 +91,7 @@ class Unit(Message, frozen=True, omit_defaults=True):
     folder: Hash | None = None
     runtime: Hash | None = None
     files: InlineFolder | None = None
+    labels: Labels = ()
 
 
 class Refused(Message, frozen=True):

@@ -119,6 +119,8 @@ class OrderReplay:
         call = self._assignments.scheduler.within_quota(unit, call)
         if isinstance(call, Refused):
             return f"{call.reason}: {call.message}"
+        if not call.is_known and (missing := set(unit.labels).difference(self._context.labels)):
+            return f"the machine no longer has the label {min(missing)}"
         # The order has passed the assignment's limits before, and its cap may be unknown at present.
         queued = assignment.enqueue(unit, unit_digest(unit), folder=inputs.folder_of(unit), native=call)
         queued.starts = row.starts

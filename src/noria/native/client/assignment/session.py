@@ -110,8 +110,8 @@ class NativeSession:
     async def _check_labels(self, attempt: Attempt) -> None:
         """Ask for the machine's labels, or withdraw an attempt that needs others.
 
-        A miner does not know which labels a call needs, so it refuses none. Its own change only with a
-        restart, so an answer holds until the next greeting.
+        A miner's labels change only with a restart, so an answer holds until the next greeting. The miner
+        itself compares them only with the orders that it restores.
         """
         assignment = self._assignment
         if self._outbox.labels is not None:
@@ -135,8 +135,8 @@ class NativeSession:
                 raise
             self._assignment.on_not_taken(attempt, refusal.name, str(refusal))
             return False
-        # The call may have been cancelled or moved during the upload.
-        return attempt is self._outbox.next_order()
+        # The call may have been cancelled or moved during the upload, or have got other labels.
+        return attempt is self._outbox.next_order() and self._outbox.has_labels_for(attempt)
 
     async def _order(self, attempts: list[Attempt], voucher: Allow | None) -> None:
         assignment = self._assignment
@@ -236,7 +236,15 @@ class NativeSession:
 def _message_of(attempt: Attempt) -> Unit:
     work = attempt.unit.work
     parts = [part.message() for part in work.parts]
-    return Unit(attempt.number, work.fuel_limit, parts, folder=work.folder_id, files=attempt.inline_files)
+    labels = tuple(sorted(work.wish.labels))
+    return Unit(
+        attempt.number,
+        work.fuel_limit,
+        parts,
+        folder=work.folder_id,
+        files=attempt.inline_files,
+        labels=labels,
+    )
 
 
 def _may_fetch(attempt: Attempt) -> bool:
