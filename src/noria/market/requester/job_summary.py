@@ -84,6 +84,8 @@ class JobSummary(msgspec.Struct):
         The miners, by assignment. A unit counts for each miner that ran it.
     failures
         The groups, in the order in which they appeared. One whose units were all retried is empty.
+    retried
+        The number of failed attempts that a later unit repeats.
     """
 
     step_seconds: float = 0.25
@@ -91,6 +93,7 @@ class JobSummary(msgspec.Struct):
     lanes: dict[int, Lane] = {}
     failures: list[Failure] = []
     usage: JobUsage = msgspec.field(default_factory=JobUsage)
+    retried: int = 0
 
     def add(self, result: VerifiedResult, seconds: float, raised: tuple[str, str, str] | None) -> int | None:
         """Count a result, and return the index of its failure. `raised` is (type, message, traceback).

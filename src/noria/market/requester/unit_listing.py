@@ -235,6 +235,7 @@ class UnitListing:
             for rank in ranks:
                 database.execute(move, (_OTHER_RANKS + rank % GROUP_RANKS, self._job, rank))
                 summary.failures[rank // GROUP_RANKS].units -= 1
+            summary.retried += len(ranks)
             for index in {rank // GROUP_RANKS for rank in ranks}:
                 if first := database.execute(_FIRST, (self._job, index * GROUP_RANKS)).fetchone():
                     summary.failures[index].begin_with(*first)
