@@ -73,6 +73,8 @@ def _rows(network: str | None, found: UserOverview) -> Iterator[tuple[str, str]]
         yield "Balance", "unknown" if found.balance is None else short_amount(found.balance)
         is_busy = any(miner.work for miner in found.miners)
         yield "Jobs", "unknown" if found.jobs is None else _jobs(found.jobs, is_busy=is_busy)
+        for number, line in enumerate(found.waiting):
+            yield "" if number else "Waiting", line
         lines = ["unknown"] if found.apps is None else list(map(_application, found.apps))
         for number, line in enumerate(lines or ["none open"]):
             yield "" if number else "Applications", line
@@ -137,6 +139,7 @@ def _values(found: UserOverview) -> dict[str, object]:
         "locked_wei": None if jobs is None else str(jobs.locked),
         "jobs": None if jobs is None else [each.job.number for each in jobs.jobs],
         "unsearched_jobs": None if jobs is None else jobs.unread,
+        "waiting": found.waiting,
         "applications": None if dates is None else list(dates),
         "application_dates": dates,
         "machines": found.machines,

@@ -86,6 +86,8 @@ class UserOverview:
     unknown_releases: list[str] = field(default_factory=list)
     machines: list[dict[str, Any]] | None = None
     machines_problem: str | None = None
+    waiting: list[str] = field(default_factory=list)
+    """Why this machine's scripts have not opened their jobs. No miner knows of those calls."""
 
     async def read_network(self, access: RequesterAccess) -> None:
         """Read the head, a group's machines, and all that the wallet has on this chain."""
@@ -115,6 +117,7 @@ class UserOverview:
         await self._part("the state of finality", self._read_finality(access))
         if access.facts.is_group:
             await self._part("the invitation", self._read_invitation(access))
+            await self._part("this machine's waiting calls", self._read_waiting(access))
         if self.wallet is not None:
             self.balance = await self._part("the balance", access.balance(self.wallet))
             self.jobs = await self._part("the jobs", _unfinished_jobs(access, self.wallet))
@@ -143,6 +146,12 @@ class UserOverview:
         now = int(time.time())
         self.apps = [paid_time(app, now, is_native=app.id in services) for app in apps]
         self.problems += [each.warning for each in self.apps if each.warning]
+
+    async def _read_waiting(self, access: RequesterAccess) -> None:
+        # Only a group needs the journal, which is slow to import.
+        from noria.client.stored_jobs.store import waiting_words_on
+
+        self.waiting = await asyncio.to_thread(waiting_words_on, access.genesis_root)
 
     async def _read_invitation(self, access: RequesterAccess) -> None:
         if (saved := load_network()) and saved.genesis_root == access.facts.genesis_root:

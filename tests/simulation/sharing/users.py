@@ -94,6 +94,7 @@ class UserJob:
         self.calls: list[UserCall] = []
         self.warnings: list[str] = []
         self.runner = None
+        self.journal = None
         self._lab = lab
         self._retries = options.get("retries", 0)
         self._running: asyncio.Task | None = None
@@ -149,7 +150,7 @@ class UserJob:
 
     async def _run(self) -> None:
         try:
-            self.runner, _ = await self._thread._new_runner(self._thread._transport, None)
+            self.runner, _ = await self._thread._new_runner(self._thread._transport, self.journal)
         except JobError as error:
             for unit in self._thread._take_early():
                 unit.on_error(error)

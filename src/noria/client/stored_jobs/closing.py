@@ -61,7 +61,9 @@ async def await_end(journal: JobJournal, stored: StoredJob) -> StoredJob:
     """Wait until the process that runs the job has closed it or given up, and return the job's row."""
     end = time.monotonic() + END_SECONDS
     while time.monotonic() < end:
-        now = next(each for each in journal.jobs(limit=1_000_000) if each.id == stored.id)
+        now = next(iter(journal.jobs(limit=1, before=stored.id + 1)), None)
+        if now is None or now.id != stored.id:
+            raise OperationError("the job has stopped waiting: see `noria job list` for what runs now")
         if now.state in FINAL_STATES or (now.state == "closing" and not now.is_alive):
             return now
         if not now.is_alive:

@@ -22,6 +22,7 @@ from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import (
     DELETED,
     DETACHED,
+    WAITING,
     JobJournal,
     JournalError,
     StoredJob,
@@ -145,6 +146,21 @@ def detached_words_of(number: int, chain: Hash32) -> str:
     return ""
 
 
+def waiting_words(job: StoredJob) -> str:
+    """Return why a job is not opened while machines sleep, after its title; empty for any other."""
+    if job.state != WAITING or not job.is_alive or (view := view_of(job)) is None:
+        return ""
+    return one_line(f"{job.title} (process {job.pid}): {view.problem}")
+
+
+def waiting_words_on(chain: Hash32) -> list[str]:
+    """Return the `waiting_words` of this machine's jobs on a chain. It creates no journal."""
+    if not journal_path().exists():
+        return []
+    with opened_journal() as journal:
+        return [words for job in journal.waits() if job.chain == chain and (words := waiting_words(job))]
+
+
 def display_state(job: StoredJob) -> str:
     """Return the job's state, which is ``left`` if the job is orphaned."""
     if job.is_lingering:
@@ -172,6 +188,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "charges": charge_lines(view),
         "lingering": linger_words(job),
         "detached": detached_words(job),
+        "waiting": waiting_words(job),
         "units": view.units,
         "done": view.done,
         "failed": view.failed,

@@ -42,6 +42,9 @@ DELETED: Final = "deleted"
 """The state of a job whose local network was deleted."""
 DETACHED: Final = "detached"
 """The state of a job that must outlive its process. No guard or job recovery closes it, in any release."""
+WAITING: Final = "waiting"
+"""The state of a job that stays unopened while its calls fit only sleeping machines. It holds no money, so
+its row counts only while its process lives. Once the job opens, it gets another row."""
 BRANCH_STRIDE: Final = 1 << 16
 """After a reorganisation, several assignments of a job can have one index. The column ``k`` of a receipt
 therefore holds a *series*: the index, plus this number for each earlier assignment with that index."""
@@ -240,15 +243,17 @@ class JobJournal:
         title: str,
         node: str,
         budget: int,
+        wait: bytes | None = None,
     ) -> int:
-        """Record a job that is about to be opened and return its row id."""
+        """Record a job that is about to be opened, or `WAITING` with the view `wait`. Return its row id."""
+        state = "opening" if wait is None else WAITING
         now = time.time()
         pid = os.getpid()
         process = (pid, start_of(pid), identity.this_machine())
         cursor = self._do(
             "insert into jobs (chain, requester, session_key, title, node, state, budget, created, updated,"
-            " pid, process_start, machine) values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            (chain, requester, session_key, title, node, "opening", str(budget), now, now, *process),
+            " pid, process_start, machine, view) values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            (chain, requester, session_key, title, node, state, str(budget), now, now, *process, wait),
         )
         assert cursor.lastrowid is not None
         return cursor.lastrowid
@@ -309,8 +314,9 @@ class JobJournal:
     def jobs(self, *, chain: Hash32 | None = None, limit: int = 1000, before: int = 2**62) -> list[StoredJob]:
         """Return this user's jobs in the rows below `before`, the latest first."""
         where, values = ("id < ?", (before,)) if chain is None else ("id < ? and chain = ?", (before, chain))
-        rows = self._rows(f"{_SELECT} where {where} order by id desc limit ?", (*values, limit))
-        return [_job(row) for row in rows]
+        dead = ", ".join(str(job.id) for job in self.waits() if not job.is_alive)
+        query = f"{_SELECT} where {where} and id not in ({dead}) order by id desc limit ?"
+        return [_job(row) for row in self._rows(query, (*values, limit))]
 
     def find(self, number: int, chain: Hash32 | None = None) -> StoredJob | None:
         """Return the latest job with this number, or None."""
@@ -337,6 +343,31 @@ class JobJournal:
         where = f"where chain = ? and state in ({states}) order by updated, id"
         rows = self._rows(f"{_SELECT} {where}", (chain, *LIVE_STATES))
         return [job for job in map(_job, rows) if job.state == "closing" or not job.is_alive]
+
+    # ------------------------------------------------------------ waiting
+
+    def waits(self) -> list[StoredJob]:
+        """Return the jobs that are `WAITING`, the oldest first, also those whose process has died."""
+        return [_job(row) for row in self._rows(f"{_SELECT} where {_WAITS} order by id", ())]
+
+    def update_wait(self, session_key: bytes, state: str, view: bytes) -> bool:
+        """Act like `update` for a `WAITING` job. Its key names it, because a removed row's id is reused."""
+        own = f"{_WAITS} and session_key = ?"
+        wants_close = bool(self._rows(f"select 1 from jobs where {own} and wants_close", (session_key,)))
+        values = (state, view, time.time(), session_key)
+        self._do(f"update jobs set state = ?, view = ?, updated = ? where {own}", values)
+        return wants_close
+
+    def remove_wait(self, session_key: bytes) -> bool:
+        """Remove a `WAITING` job, unless another process has asked to close it. Return whether it did."""
+        statement = f"delete from jobs where {_WAITS} and session_key = ? and not wants_close"
+        return self._do(statement, (session_key,)).rowcount > 0
+
+    def remove_dead_waits(self) -> None:
+        """Remove the `WAITING` jobs whose process has died."""
+        for job in self.waits():
+            if not job.is_alive:
+                self._do(f"delete from jobs where {_WAITS} and session_key = ?", (job.session_key,))
 
     # ------------------------------------------------------------ lingering
 
@@ -488,6 +519,7 @@ class JobJournal:
 
 _COLUMNS: Final = [each.name for each in fields(StoredJob) if each.name not in ("is_alive", "unverified")]
 _SELECT: Final = f"select {', '.join(_COLUMNS)}, process_start, machine from jobs"
+_WAITS: Final = f"number is null and state = '{WAITING}'"
 
 
 def _job(row: tuple[Any, ...]) -> StoredJob:

@@ -169,6 +169,10 @@ class Sleepers:
             self._warn(self._message(call, awaited))
         return miners
 
+    def end_of_wait(self, machines: Sequence[AwaitedMachine], miners: Container[Address]) -> float:
+        """Return the loop's time at which a call gives up on the `miners` that `wait_for` has returned."""
+        return min(each.since + self._limit(each) for each in machines if each.miner in miners)
+
     def _limit(self, machine: AwaitedMachine) -> float:
         return self._queue_seconds if machine.is_sure else min(self._queue_seconds, DOUBT_SECONDS)
 

@@ -40,6 +40,7 @@ from noria.native.client.job.recruiting import LateHiring
 from noria.native.client.job.runner import NativeJob
 from noria.native.client.job.watchdog import QUEUE_SECONDS, WARN_SECONDS
 from noria.native.client.logs import native_publisher
+from noria.native.client.opening_record import OpeningRecord
 from noria.native.client.opening_wait import Answers, OpeningWait, require_units
 from noria.native.client.search import (
     NOT_NATIVE,
@@ -135,6 +136,7 @@ class NativeJobThread(JobThread):
     - `_new_logs` keeps reports out of the logs, and does not treat a later attempt as a repetition, because
       native code may print something else each time.
     - `_add` also wakes the wait for a sleeping machine, because the new unit may fit one that is awake.
+      So does `_stop`, because other processes see how many units wait.
     - `_new_runner` hires miners before it builds a `NativeJob`, because their offers decide the job's caps.
     - `_run_job` also warns of a slow opening, because a `NativeJob` watches the time only once it is open.
     - `view` marks the snapshot as native, because the base class builds it while there is no runner.
@@ -245,6 +247,11 @@ class NativeJobThread(JobThread):
         if self._opening is not None:
             self._opening.has_new_unit.set()
 
+    def _stop(self, unit: WorkUnit) -> None:
+        super()._stop(unit)
+        if self._opening is not None:
+            self._opening.has_new_unit.set()
+
     async def _run_job(self, tasks: BackgroundTasks) -> None:
         def warn_unless_open() -> None:
             if self.view().state == "opening" and not (self._opening and self._opening.problem):
@@ -259,7 +266,8 @@ class NativeJobThread(JobThread):
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[NativeJob, JobConfig]:
         config = await job_config(self._connected, self.program, self.settings)
-        offers, first = await self._hire_patiently(config.plan)
+        record = OpeningRecord(journal, config, self.wallet.address, self.view)
+        offers, first = await self._hire_patiently(config.plan, record)
         unfit = {miner for miner, lack in shortfalls(offers, first).items() if lack}
         kept = {unit for offer in offers.values() for unit in offer.machine.kept}
         has_kept_units = bool(kept) and any(each.unit_id in kept for each in self._early)
@@ -310,14 +318,20 @@ class NativeJobThread(JobThread):
         most = ASSIGNMENTS_MAX if self.settings.may_grow else self.settings.miners
         return LateHiring(ask, sleepers, most, on_hired)
 
-    async def _hire_patiently(self, plan: JobPlan) -> tuple[dict[Address, MinerOffer], WorkUnit]:
+    async def _hire_patiently(
+        self, plan: JobPlan, record: OpeningRecord
+    ) -> tuple[dict[Address, MinerOffer], WorkUnit]:
         """Act like `_hire` for the early units, but wait while they fit only a group's sleeping machines."""
+        if self._opening is not None:
+            self._opening.require_wanted()
         ask = partial(self._find_offers, plan, self._early)
         offers, problems = await ask()
         # A member's node has just answered. If no miner does, a firewall is likelier than their sleep.
         is_heard = bool(offers or self.settings.named) or NOT_NATIVE in problems.values()
         if self._opening is not None and is_heard:
-            offers, problems = await self._opening.until_one_fits(plan, self._early, (offers, problems), ask)
+            offers, problems = await self._opening.until_one_fits(
+                plan, self._early, (offers, problems), ask, record
+            )
         return self._choose(plan, self._early, offers, problems)
 
     async def _hire(
