@@ -35,6 +35,7 @@ from noria.client.stored_jobs.store import (
     failure_values,
     job_values,
     opened_journal,
+    other_waits,
     usage_values,
 )
 from noria.market.requester.journal import DELETED, DETACHED
@@ -134,6 +135,7 @@ async def _explain(number: int | None, node: str | None) -> CliOutput:
         stored = await submitted.locate_job(journal, node, number)
         recall_names(stored.chain)
         failures = failure_values(journal, stored, warn)
+        others = other_waits(journal, stored) if number is None else ()
     found = None
     with suppress(NoNode, ChainAccessError):
         found, _ = await look_up_on_chain(node, stored, requester_access)
@@ -147,6 +149,7 @@ async def _explain(number: int | None, node: str | None) -> CliOutput:
         # The journal of a detached job is out of date, and its machines are not asked here.
         text = "In a group, `noria status` shows which of its calls run, and why the others wait."
         explanation = replace(explanation, reasons=(*explanation.reasons, Reason("see-status", text)))
+    explanation = replace(explanation, reasons=(*explanation.reasons, *others))
     reasons = [{"name": reason.name, "message": reason.message} for reason in explanation.reasons]
     values = {"job": stored.number, "summary": explanation.summary, "reasons": reasons}
     lines = fitted(explanation.summary)

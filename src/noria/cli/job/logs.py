@@ -16,7 +16,7 @@ from noria.client.logs.store import LogEntry, read_entries
 from noria.client.machines.known import recall_names
 from noria.client.stored_jobs.receipts import unit_logs, verified_receipt_values
 from noria.client.stored_jobs.store import detached_words, find_job, is_adopted, job_values, opened_journal
-from noria.market.requester.journal import StoredReceipt
+from noria.market.requester.journal_rows import StoredReceipt
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount

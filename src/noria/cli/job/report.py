@@ -8,7 +8,7 @@ from typing import Any, Final
 from noria.cli.shared.columns import WIDTH, columns_of, fitted
 from noria.cli.shared.render import TextTableColumn, table
 from noria.client.stored_jobs.store import ELSEWHERE
-from noria.market.requester.journal import DELETED
+from noria.market.requester.journal import DELETED, WAITING
 from noria.market.requester.machine_names import machine_of, person_name
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import parse_address
@@ -72,6 +72,8 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
     if row["done_but_failed"]:
         parts.append(f"{row['done_but_failed']:,} failed, first {row['first_failure']:.60}")
     parts += row["charges"]
+    if row["state"] == WAITING:
+        parts.append(row["problem"])
     if row["other_chain"] and row["state"] != DELETED:
         parts.append(f"on another chain ({row['node']})")
     return [number, printable(state), units, spent, budget, opened, one_line(printable("; ".join(parts)))]

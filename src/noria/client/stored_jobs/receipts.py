@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from noria.client.logs.lines import Clean
-from noria.market.requester.journal import StoredReceipt
+from noria.market.requester.journal_rows import StoredReceipt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import InvalidKey, recover_address

@@ -161,6 +161,12 @@ def waiting_words_on(chain: Hash32) -> list[str]:
         return [words for job in journal.waits() if job.chain == chain and (words := waiting_words(job))]
 
 
+def other_waits(journal: JobJournal, shown: StoredJob) -> tuple[Reason, ...]:
+    """Return why the jobs other than `shown` are not opened. They have no number by which to ask."""
+    others = (waiting_words(job) for job in journal.waits() if job.id != shown.id)
+    return tuple(Reason("other-job-waits", f"Another job waits, {words}") for words in others if words)
+
+
 def display_state(job: StoredJob) -> str:
     """Return the job's state, which is ``left`` if the job is orphaned."""
     if job.is_lingering:
@@ -188,7 +194,6 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "charges": charge_lines(view),
         "lingering": linger_words(job),
         "detached": detached_words(job),
-        "waiting": waiting_words(job),
         "units": view.units,
         "done": view.done,
         "failed": view.failed,

@@ -16,6 +16,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final
 
+from noria.market.requester.journal_rows import StoredBan, StoredReceipt, first_series
 from noria.market.requester.journal_schema import ADDED_COLUMNS, ADDED_TABLES, SCHEMA, missing_columns
 from noria.market.requester.lifecycle import owner
 from noria.market.requester.verification import evidence as stored
@@ -137,36 +138,6 @@ class StoredJob:
     def __repr__(self) -> str:
         """Omit the session key, because representations end up in logs."""
         return f"StoredJob(id={self.id}, number={self.number}, state={self.state!r}, title={self.title!r})"
-
-
-@dataclass(frozen=True, slots=True)
-class StoredReceipt:
-    """An encoded receipt with its signature, result commitment, price and log."""
-
-    k: int
-    index: int
-    unit: Hash32
-    receipt: bytes
-    signature: bytes
-    nonce: bytes
-    seal: bytes | None
-    price: str
-    milliseconds: int
-    log: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class StoredBan:
-    """A miner that sent this user an invalid claim."""
-
-    miner: Address
-    reason: str
-    at: float
-
-
-def first_series(receipt: Receipt) -> int:
-    """Return a receipt's series in a job that no reorganisation has changed. See `BRANCH_STRIDE`."""
-    return receipt.k
 
 
 def journal_path() -> Path:
@@ -365,9 +336,8 @@ class JobJournal:
 
     def remove_dead_waits(self) -> None:
         """Remove the `WAITING` jobs whose process has died."""
-        for job in self.waits():
-            if not job.is_alive:
-                self._do(f"delete from jobs where {_WAITS} and session_key = ?", (job.session_key,))
+        for key in (job.session_key for job in self.waits() if not job.is_alive):
+            self._do(f"delete from jobs where {_WAITS} and session_key = ?", (key,))
 
     # ------------------------------------------------------------ lingering
 

@@ -64,7 +64,7 @@ class OpeningRecord:
             LOGGER.warning("`noria job explain` cannot show the waiting calls: %s", error)
 
     def end(self) -> None:
-        """Remove the row. That of a cancelled job is closed instead, because the other process awaits that."""
+        """Remove the row, or close it if the job is cancelled, because the other process awaits that."""
         if self._journal is None or not self._has_row:
             return
         key = self._config.session_key.secret
