@@ -21,8 +21,8 @@ from noria.market.requester.journal import (
     LOG_BYTES_MAX,
     JobJournal,
     JournalError,
-    StoredBan,
 )
+from noria.market.requester.journal_rows import StoredBan
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import NotedResult, UnitListing, exception_of, noted

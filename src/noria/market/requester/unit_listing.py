@@ -17,7 +17,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from noria.market.requester.job_summary import FAILURES_MAX, JobSummary
-from noria.market.requester.journal import JobJournal, JournalError, first_series, journal_failure
+from noria.market.requester.journal import JobJournal, JournalError, journal_failure
+from noria.market.requester.journal_rows import first_series
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import open_database, run_script, transaction
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised

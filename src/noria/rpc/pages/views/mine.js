@@ -32,6 +32,7 @@ const TONES = {
   detached: "good",
   submitted: "good",
   ready: "good",
+  waiting: "warn",
   left: "warn",
   silent: "warn",
   unreachable: "warn",
