@@ -123,6 +123,45 @@ def test_list_and_show_fit_80_columns_and_lose_no_word(
     assert json.loads(run("show", "--json").stdout)["title"] == title
 
 
+def test_only_json_counts_retries_as_units(journal: JobJournal, run: Run, monkeypatch) -> None:
+    add(journal, 7, "closed", view(state="closed", is_native=True, units=37, done=37, retried=7))
+    listed = unwrapped(run("list").stdout)
+    assert " 30/30 " in listed
+    assert "7 attempts repeated" in listed
+    [row] = json.loads(run("list", "--json").stdout)["jobs"]
+    assert (row["done"], row["units"], "retried" in row) == (37, 37, False)
+    monkeypatch.delenv("NORIA_NODE")
+    assert "30 of 30 done, 7 attempts repeated" in run("show").stdout
+    assert "30 of 30 units done" in run("explain").stdout
+
+
+@pytest.mark.parametrize(
+    ("job", "miner", "state"),
+    [
+        ({"is_native": True, "waits": (WaitView("cores", 7),)}, {}, "waiting"),
+        ({"is_native": True, "waits": (WaitView("cores", 7),)}, {"running": 1}, "running"),
+        (
+            {"is_native": True, "waits": (WaitView("asleep", 6),)},
+            {"state": "silent", "ordered": 1},
+            "running",
+        ),
+        ({"is_native": True, "done": 10}, {}, "running"),
+        ({"waiting": 5}, {"ordered": 2, "queued": 2}, "waiting"),
+        ({"waiting": 5}, {"ordered": 2, "queued": 2, "state": "silent"}, "running"),
+        ({"waiting": 5}, {}, "running"),
+    ],
+)
+def test_a_job_is_waiting_if_all_its_calls_are_known_to_wait(journal, run, monkeypatch, job, miner, state):
+    assignment = msgspec.structs.replace(view().assignments[0], **miner)
+    add(journal, 7, "running", view(job=7, assignments=(assignment,), **job), pid=os.getpid())
+    assert run("list").stdout.splitlines()[1].split()[1] == state
+    assert json.loads(run("list", "--json").stdout)["jobs"][0]["state"] == "running"
+    monkeypatch.delenv("NORIA_NODE")
+    assert f"state:      {state}\n" in run("show").stdout
+    assert run("explain").stdout.startswith(f"Job 7 is {state}:")
+    assert json.loads(run("explain", "--json").stdout)["summary"].startswith("Job 7 is running:")
+
+
 def test_jobs_that_need_nothing_are_only_listed(journal: JobJournal, run: Run) -> None:
     add(journal, 5, "closed", view(state="closed", done=10))
     add(journal, 6, "closing", view(state="closing"), pid=os.getpid())

@@ -256,3 +256,14 @@ async def test_only_an_image_that_matches_its_receipt_is_sent(web, journal, tmp_
     file.write_bytes(PNG)
     found = await web("jobs_output", job, "2-1-0")
     assert (found["type"], base64.b64decode(found["base64"])) == ("image/png", PNG)
+
+
+async def test_the_page_gets_the_progress_without_retries(web, journal):
+    view = JobView(
+        "running", "", "1", "1", 1, 1, 7, units=37, done=35, retried=7, is_native=True, held_back=2
+    )
+    row = create(journal)
+    journal.update(row, number=7, state="running", view=msgspec.json.encode(view))
+    job = await web("jobs_show", row)
+    assert job["shown"] == {"state": "waiting", "units": 30, "done": 28, "retried": 7}
+    assert job["explanation"]["shown_summary"].startswith("Job 7 is waiting: 28 of 30 units done")

@@ -16,6 +16,7 @@ from noria.cli.job.report import describe_job
 from noria.client.files.details import with_details
 from noria.client.job import recovery
 from noria.client.receipt_files import JobReceipt
+from noria.client.stored_jobs.progress import progress_values
 from noria.client.stored_jobs.store import failure_values, job_values, usage_values
 from noria.market.call_usage import CallUsage
 from noria.market.miner import assignment as miners_assignment
@@ -138,6 +139,8 @@ async def test_a_retry_takes_a_collected_attempt_out_of_the_failures(group):
         later.submit([2], retry_of=client.results[0].replicas[0].receipt)
         await later.can_leave()
     assert failed() == 0
+    shown = progress_values(group.world.journal.jobs()[0])
+    assert (shown["done"], shown["units"], shown["retried"]) == (0, 2, 1)
 
 
 async def test_a_retry_is_dealt_to_a_miner_on_which_it_has_not_failed(group):

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from noria import BudgetSpent, Executor, NativeExecutor, NoMachine, OutOfFuel, Pool
+from noria.client.stored_jobs.progress import progress_values
 from noria.client.stored_jobs.store import failure_values, usage_values
 from noria.client.wallet import open_wallet
 from noria.market.requester.journal import JobJournal
@@ -103,6 +104,8 @@ def test_the_journal_counts_only_the_last_attempt_as_a_failure(miners):
     with closing(JobJournal()) as journal:
         values = failure_values(journal, journal.jobs()[0], print)
         usage = usage_values(journal, journal.jobs()[0])
+        shown = progress_values(journal.jobs()[0])
+    assert (shown["done"], shown["units"], shown["retried"]) == (2, 2, 2)
     assert usage["attempts"] == 4
     assert usage["peak_memory_bytes"] >= futures[1].peak_memory_bytes > 1 << 20
     assert usage["cpu_seconds"] > sum(each.cpu_seconds for each in futures) > 0

@@ -29,6 +29,7 @@ from noria.client.stored_jobs.chain import (
 from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.closing import cancel_job
 from noria.client.stored_jobs.disputes import read_dispute_values
+from noria.client.stored_jobs.progress import progress_summary, progress_values
 from noria.client.stored_jobs.store import (
     audit_story,
     explain_job,
@@ -64,6 +65,9 @@ async def list_jobs(
     job that only the chain knows: another machine runs it, or this machine's journal was lost. A `lingering`
     job waits for your next script, which gets its own line; the earlier line is then `adopted`.
 
+    The text leaves retries out of the units, and calls an open job `waiting` if all its calls wait. The
+    JSON counts every attempt, and calls that job `running`.
+
     This also returns the money of submitted scripts that have ended, and `--all` finds forgotten ones.
     """
     with fitted_warnings():
@@ -87,7 +91,8 @@ async def _list_jobs(node: str | None, *, everything: bool, json_output: bool) -
         remarks += await submitted.lost_scripts(node)
     if len(rows) < len(jobs):
         fitted_note("the jobs of deleted networks are hidden: `noria job list --all` shows them")
-    CliOutput(job_table(rows), {"jobs": rows}, indent=2).print(as_json=json_output)
+    text = job_table([row | progress_values(each) for each, row in zip(shown, rows, strict=True)])
+    CliOutput(text, {"jobs": rows}, indent=2).print(as_json=json_output)
     if json_output:
         return
     if not jobs:
@@ -114,7 +119,7 @@ async def _show(number: int | None, node: str | None, *, json_output: bool) -> N
         values["usage"] = usage_values(journal, stored)
     values |= {"chain": found and chain_values(found), "audits": audit_story(stored), "disputes": disputed}
     values |= await submitted.script_of(stored, node)
-    CliOutput(describe_job(values), values, indent=2).print(as_json=json_output)
+    CliOutput(describe_job(values | progress_values(stored)), values, indent=2).print(as_json=json_output)
     if problem and not json_output:
         fitted_note(problem)
 
@@ -139,7 +144,8 @@ async def _explain(number: int | None, node: str | None) -> CliOutput:
     found = None
     with suppress(NoNode, ChainAccessError):
         found, _ = await look_up_on_chain(node, stored, requester_access)
-    explanation = explain_job(with_chain(stored, found), found)
+    shown = with_chain(stored, found)
+    explanation = explain_job(shown, found)
     if count := failures["done_but_failed"]:
         text = f"{count:,} of the finished units failed. The first: {failures['first_failure']}"
         explanation = replace(explanation, reasons=(*explanation.reasons, Reason("units-failed", text)))
@@ -152,7 +158,7 @@ async def _explain(number: int | None, node: str | None) -> CliOutput:
     explanation = replace(explanation, reasons=(*explanation.reasons, *others))
     reasons = [{"name": reason.name, "message": reason.message} for reason in explanation.reasons]
     values = {"job": stored.number, "summary": explanation.summary, "reasons": reasons}
-    lines = fitted(explanation.summary)
+    lines = fitted(explanation.summary if script else progress_summary(shown))
     for reason in explanation.reasons:
         lines += fitted(reason.message, "- ")
     return CliOutput("\n".join(lines), values, indent=2)

@@ -71,8 +71,10 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
         parts.append(row["native"])
     if row["done_but_failed"]:
         parts.append(f"{row['done_but_failed']:,} failed, first {row['first_failure']:.60}")
+    if row["retried"]:
+        parts.append(f"{count_of(row['retried'], 'attempt')} repeated")
     parts += row["charges"]
-    if row["state"] == WAITING:
+    if row["state"] == WAITING and row["problem"]:
         parts.append(row["problem"])
     if row["other_chain"] and row["state"] != DELETED:
         parts.append(f"on another chain ({row['node']})")
@@ -155,6 +157,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     ends = [f"{answer[name]:,} {name}" for name in ("stopped", "failed") if answer[name]]
     if answer["done_but_failed"]:
         ends.insert(0, f"{answer['done_but_failed']:,} of them failed")
+    if retried := answer.get("retried"):
+        ends.append(f"{count_of(retried, 'attempt')} repeated")
     least = "at least " if answer["lacks_units"] else ""
     if answer["units"] or not least:
         yield "units", ", ".join([f"{least}{answer['done']:,} of {answer['units']:,} done", *ends])

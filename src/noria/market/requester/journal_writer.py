@@ -158,6 +158,11 @@ class JournalWriter:
         self._kept += 1
         self._results.append(noted(result, self._kept, failure, self._series_of))
 
+    @property
+    def retried(self) -> int:
+        """The number of this job's attempts that were repeated, as of the latest write."""
+        return self._summary.retried
+
     def note_retry(self, receipt: Receipt | None) -> None:
         """Take an attempt out of the failures with the next write, if this job has kept its receipt."""
         if self._journal is not None and receipt is not None:
@@ -204,6 +209,7 @@ class JournalWriter:
                 self._exceptions.clear()
                 self._results.clear()
             self._write_retries(self._journal, self.row)
+            view = msgspec.structs.replace(view, retried=self.retried)
             self._write_evidence()
             if self._receipts:
                 self._journal.add_receipts(self.row, self._receipts, self._series_of)

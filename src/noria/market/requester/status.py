@@ -174,6 +174,8 @@ class JobView(msgspec.Struct, frozen=True):
         Total fuel of the verified units.
     max_running, held_back
         The most calls that run at once, or 0 for any number; and the `waiting` units that this holds back.
+    retried
+        The failed attempts that were repeated, as the journal has them. `units` and `done` include them.
     waits
         Why a native job's other calls wait, at its miners and in the script.
     assignments
@@ -267,6 +269,7 @@ class JobView(msgspec.Struct, frozen=True):
     max_running: int = 0
     held_back: int = 0
     waits: tuple[WaitView, ...] = ()
+    retried: int = 0
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:

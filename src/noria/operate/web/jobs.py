@@ -25,6 +25,7 @@ from noria.client.machines.known import recall_names
 from noria.client.stored_jobs import store as job_store
 from noria.client.stored_jobs.chain import read_on_chain
 from noria.client.stored_jobs.charges import with_chain
+from noria.client.stored_jobs.progress import progress_summary, progress_values
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.machine_names import machine_of
@@ -248,12 +249,14 @@ async def _disputes(visitor: Visitor, stored: StoredJob) -> list[dict[str, Any]]
 
 
 def _explanation(stored: StoredJob, found: JobOnChain | None, problem: str) -> dict[str, Any]:
-    script = known_script(stored)
-    return asdict(explain_script(script) if script else job_store.explain_job(stored, found, problem))
+    if script := known_script(stored):
+        return asdict(explain_script(script))
+    return asdict(job_store.explain_job(stored, found, problem)) | {"shown_summary": progress_summary(stored)}
 
 
 def _job_row(stored: StoredJob, summary: JobSummary | None) -> dict[str, Any]:
     row = job_store.job_values(stored) | {"id": stored.id, "genesis_root": format_data(stored.chain)}
+    row["shown"] = progress_values(stored)
     if script := known_script(stored):
         row["script"] = script
     # A job of an earlier release has results, but no count of its failures.

@@ -225,6 +225,7 @@ class JobLifecycle(Generic[A]):
             download=self.roster.line.down.view(),
             is_asking=self._client_draw is not None and self._client_draw.is_asking,
             seconds=round(self.clock() - self._began_at, 1),
+            retried=self.writer.retried,
         )
 
     # ------------------------------------------------------------ running

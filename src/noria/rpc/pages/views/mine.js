@@ -42,6 +42,8 @@ const TONES = {
 const PROTECTION = { attested: badge("confidential"), simulated: badge("simulated: nothing is secret here", "warn") };
 const tier = (job) => (job.native ? badge("native: not verified", "warn") : PROTECTION[job.confidential]);
 const state = (found) => badge(found.state === "deleted" ? "network deleted" : found.state, TONES[found.state]);
+const shown = (job) => ({ ...job, ...job.shown });
+const unitsDone = ({ done, units }) => `${count(done)} of ${count(units)}`;
 const created = (job) => Date.parse(job.created) / 1000;
 const isOver = (job) => ["closed", "failed", "deleted", "lingering", "adopted"].includes(job.state);
 const failedCount = (job) =>
@@ -93,9 +95,9 @@ function jobTable(page, isElsewhere) {
         ["Title", (job) => untrusted(job.title), "prose"],
         [
           "State",
-          (job) => [state(job.script ?? job), " ", tier(job), isElsewhere(job) && badge("on another chain")],
+          (job) => [state(job.script ?? shown(job)), " ", tier(job), isElsewhere(job) && badge("on another chain")],
         ],
-        ["Units done", (job) => (job.script ? "a script" : `${count(job.done)} of ${count(job.units)}`), "number"],
+        ["Units done", (job) => (job.script ? "a script" : unitsDone(shown(job))), "number"],
         ["Failed", failedCount, "number"],
         ["Spent", (job) => amount(job.spent_wei), "number"],
         ["Budget", (job) => amount(job.budget_wei), "number"],
@@ -118,7 +120,7 @@ async function reasons(job) {
     messages.push("The expected cost exceeds the budget, so the job may stop early.");
   }
   const tone = (job.script ?? job).state === "failed" ? "bad" : messages.length ? "warn" : "good";
-  return notice(tone, untrusted(found.summary), messages);
+  return notice(tone, untrusted(found.shown_summary ?? found.summary), messages);
 }
 
 async function progress(job) {
@@ -129,15 +131,17 @@ async function progress(job) {
       ["Own core", amount(job.spent_wei), ["of at most ", amount(job.budget_wei), ", charged at its end"]],
     );
   }
+  const { done, units: total, retried } = shown(job);
   const remarks = [
     job.done_but_failed && `${count(job.done_but_failed)} of them failed`,
     job.failed && `${count(job.failed)} without a result`,
     job.stopped && `${count(job.stopped)} stopped`,
+    retried && `${countOf(retried, "attempt")} repeated`,
     job.seconds_left && `about ${duration(job.seconds_left)} left`,
   ].filter(Boolean);
-  const bar = element("progress", { max: job.units || 1, value: job.done, "aria-label": "Units done" });
+  const bar = element("progress", { max: total || 1, value: done, "aria-label": "Units done" });
   return figures(
-    ["Units done", `${count(job.done)} of ${count(job.units)}`, [bar, remarks.join(", ")]],
+    ["Units done", unitsDone(shown(job)), [bar, remarks.join(", ")]],
     ["Spent", amount(job.spent_wei), ["of a budget of ", amount(job.budget_wei)]],
     !isOver(job) &&
       job.state !== "closing" && [
