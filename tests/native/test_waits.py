@@ -32,7 +32,8 @@ async def test_only_a_request_for_details_gets_fields_that_the_previous_release_
     assert plain["jobs"][0].keys() == {"job", "account", "is_native", "running", "waiting"}
     detailed = await world.miner.ask(AskDetails(MEMBER))
     assert (detailed.labels, detailed.native) == ((), NativeUse(2 * GIB, GIB, 0, 0))
-    assert [replace(each, latest=None) for each in detailed.jobs[0].waits] == [WaitGroup("cores", 1, None)]
+    waits = [replace(each, latest=None, bound=None) for each in detailed.jobs[0].waits]
+    assert waits == [WaitGroup("cores", 1, None)]
 
 
 @pytest.mark.parametrize(

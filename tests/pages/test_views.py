@@ -296,7 +296,8 @@ def check_a_waiting_job(tab, scene):
 
 
 def check_a_group_on_a_laptop(tab, scene):
-    job = JobActivity(1, bytes(20), True, UnitTally(), UnitTally(1, 2, 5), (WaitGroup("memory", 1, 36_000),))
+    waits = (WaitGroup("memory", 1, 36_000), WaitGroup("cores", 1, None, 72_000))
+    job = JobActivity(1, bytes(20), True, UnitTally(), UnitTally(2, 2, 5), waits)
     answer = MachineActivity(
         HOSTILE, 4, "", 0, [job], [], labels=("big",), native=NativeUse(2**33, 2**29, 0, 0)
     )
@@ -316,9 +317,9 @@ def check_a_group_on_a_laptop(tab, scene):
         "0.5 of 8 GiB",
         "big",
     )
-    assert re.match(
-        "1 for free memorylatest start: .*, in 10 h", tab.table("Who runs what")[0]["Why they wait"]
-    )
+    promised, bounded = tab.table("Who runs what")[0]["Why they wait"].split("1 for free cores")
+    assert re.fullmatch("1 for free memorylatest start: .*, in 10 h[^,]*", promised)
+    assert re.fullmatch("latest start: .*, in 20 h.*, unless new work comes first", bounded)
     tab.run("import('/menu.js').then((menu) => menu.loadMenu())")
     assert "This node" not in tab.text()
     assert "My miner" not in tab.text("nav")

@@ -37,7 +37,7 @@ STALL = "finality has stopped, because this node has seen no recent vote of " + 
 )
 WAITS = (
     WaitGroup("cores", 1, 7_200),
-    WaitGroup("reserved", 2, None),
+    WaitGroup("reserved", 2, None, 18_000),
     WaitGroup("of a later release", 1, None),
 )
 BUSY = MachineActivity(
@@ -58,7 +58,12 @@ HOSTILE = MachineActivity(
     0,
     [
         JobActivity(
-            MOST, ADA, True, HUGE, HUGE, (WaitGroup("account", MOST, MOST), WaitGroup("\x1b[2J", 1, None))
+            MOST,
+            ADA,
+            True,
+            HUGE,
+            HUGE,
+            (WaitGroup("account", MOST, MOST), WaitGroup("\x1b[2J", 1, None, MOST)),
         )
     ],
     [AccountName(ADA, "字" * 64)],
@@ -109,13 +114,14 @@ def shown(request, tmp_path, monkeypatch, capsys):
 
 def test_the_status_begins_with_machines_and_says_why_calls_wait(shown):
     lines = re.sub("in 1 h 59 min|in 2 h", "in 2 h", shown(BUSY).stdout).splitlines()
-    assert lines[:8] == [
+    assert lines[:9] == [
         "ws1: 1 of 4 cores, 0.5 of 16 GiB, 1 of 2 GPUs in use; labels: fast, data",
         "  0x11111111 Ada",
         "    job 12: 1 call running, 1 core, oldest 1 min",
         "    job 12: 4 calls waiting, 7 cores, oldest 5 s",
         "      1 for free cores; latest start in 2 h",
-        "      2 behind a reservation for an earlier, larger call; latest start unknown",
+        "      2 behind a reservation for an earlier, larger call; latest start in 5 h,",
+        "        unless new work comes first",
         "      1 for an unknown reason; latest start unknown",
         "",
     ]

@@ -15,11 +15,16 @@ SETTLE_SECONDS = 5.0
 
 
 def _news(answer: bytes) -> bytes:
-    """Return an answer without the clock of its forecast, which always differs."""
+    """Return an answer without the parts of its forecast that always differ, and that decide nothing."""
     if b"forecast" not in answer:
         return answer
     fields = msgpack.decode(answer)
-    del fields["queue"]["forecast"]["clock"]
+    forecast = fields["queue"]["forecast"]
+    del forecast["clock"], forecast["others"]
+    for wait in forecast["waits"]:
+        del wait["bound"]
+    if not any(forecast.values()):
+        del fields["queue"]["forecast"]
     return msgpack.encode(fields)
 
 
@@ -32,7 +37,7 @@ class Port:
 
     def __init__(self, *, holds_polls: bool) -> None:
         self.held: dict[int, object] = {}
-        self._holds_polls = holds_polls
+        self.holds_polls = holds_polls
         self._requests: dict[int, bytes] = {}
         self._answers: dict[int, bytes] = {}
         self._stirred = asyncio.Event()
@@ -64,7 +69,7 @@ class Port:
             async with asyncio.timeout(None) as line:
                 self._open[line] = None
                 await asyncio.sleep(LATENCY_SECONDS)
-                message = decode_request(request.data) if self._holds_polls else None
+                message = decode_request(request.data) if self.holds_polls else None
                 if isinstance(message, Collect):
                     return await self._poll(message.job, request)
                 # A request for an offer changes nothing at the miner.

@@ -14,6 +14,8 @@ from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.lab import HOUR, shared_lab
 from tests.simulation.sharing.machines import key_of
 
+NO_PROMISE = re.compile(r"; latest start (unknown|in .*, unless new work comes first)\.$")
+
 
 @pytest.fixture(autouse=True)
 def names(monkeypatch):
@@ -27,7 +29,7 @@ async def waits(job, seconds=15):
     await asyncio.sleep(seconds)
     reasons = explain(job.runner.view()).reasons
     found = [each.message for each in reasons if each.name in ("waiting", "limit")]
-    return [each.removesuffix("; latest start unknown.") for each in found]
+    return [NO_PROMISE.sub("", each) for each in found]
 
 
 @virtual

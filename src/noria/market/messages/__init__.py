@@ -117,7 +117,7 @@ from noria.market.messages.fields import (
     Signed,
     WeiText,
 )
-from noria.market.messages.forecasts import FORECAST_SHAPES_MAX, Forecast, Gap, Start, WaitGroup
+from noria.market.messages.forecasts import FORECAST_SHAPES_MAX, Forecast, Gap, OtherWork, Start, WaitGroup
 from noria.market.messages.offers import (
     Ask,
     AskEnclave,
@@ -285,6 +285,7 @@ __all__ = [
     "OnBehalf",
     "Order",
     "Ordered",
+    "OtherWork",
     "Partial",
     "Piece",
     "Position",

@@ -41,11 +41,24 @@ class WaitGroup(Message, frozen=True):
     """The calls of a job that wait for the same `reason`, and the time by which they start, if it is known.
 
     The reason is a word of `noria.market.miner.scheduling.waits.WaitReason`. A later release may add others.
+    `latest` is the promise to a call with the reservation. Other calls may have a `bound`, which holds only
+    unless new work comes first.
     """
 
     reason: Annotated[str, Meta(max_length=32)]
     count: Count
     latest: Count | None
+    bound: Count | None = None
+
+
+class OtherWork(Message, frozen=True):
+    """What other jobs have at a machine, in the terms of `noria.market.start_bounds`.
+
+    Their calls take at most `seconds` in sum, which is None if some work has no time limit.
+    """
+
+    seconds: Count | None
+    slots: Count
 
 
 class Forecast(Message, frozen=True):
@@ -58,9 +71,12 @@ class Forecast(Message, frozen=True):
     starts
         For each size in the request, the start of the job's first waiting call of that size, or else that of
         a further one.
+    others
+        None if the job has the machine to itself.
     """
 
     clock: Count
     gap: Gap | None
     starts: Annotated[tuple[Start, ...], Meta(max_length=FORECAST_SHAPES_MAX)]
     waits: Annotated[tuple[WaitGroup, ...], Meta(max_length=WAIT_GROUPS_MAX)]
+    others: OtherWork | None = None

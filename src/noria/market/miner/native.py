@@ -149,6 +149,10 @@ class NativeHost(Protocol):
         """The memory that the running calls reserve."""
 
     @property
+    def whole(self) -> Shape:
+        """What calls may have of the miner's own machine."""
+
+    @property
     def free(self) -> Shape:
         """What the calls leave of the miner's own machine."""
 

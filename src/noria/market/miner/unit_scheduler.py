@@ -30,6 +30,7 @@ from noria.market.messages import (
     LOG_BYTES_MAX,
     BlobPart,
     Forecast,
+    OtherWork,
     QueueState,
     Refused,
     Shape,
@@ -39,6 +40,7 @@ from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.context import MinerContext
 from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.native import NativeHost, NativeOrder
+from noria.market.miner.scheduling.bounds import KnownWork
 from noria.market.miner.scheduling.calls import CallQueue
 from noria.market.miner.scheduling.cluster import COLD_WORKERS, WAITING, ClusterLoad
 from noria.market.miner.scheduling.machine import MachineLoad, lacks_gpus
@@ -286,7 +288,20 @@ class UnitScheduler:
         starts = tuple(self._queue.start_of(assignment, each) for each in shapes if is_open)
         is_delayed = assignment.queued and now - assignment.next_unit.ordered_seconds > EXPLAIN_SECONDS
         waits = grouped(self.waits(assignment), now) if is_delayed else ()
-        return Forecast(int(now), gap, starts, waits) if gap or starts or waits else None
+        others = self._other_work(assignment)
+        return Forecast(int(now), gap, starts, waits, others) if gap or starts or waits or others else None
+
+    def _other_work(self, assignment: Assignment) -> OtherWork | None:
+        """Return None if a job has the whole machine, which spares its short calls the cost."""
+        assert self.native is not None
+        others = (each for each in self._assignments.values() if each is not assignment)
+        is_shared = any(each.running or each.queued for each in others) or self.native.orphans()
+        return self._known_work(assignment).of_others() if is_shared else None
+
+    def _known_work(self, assignment: Assignment) -> KnownWork:
+        assert self.native is not None
+        cores_max = self.cores_per_member or self.workers
+        return KnownWork(self.native, self._assignments.values(), assignment, cores_max)
 
     def waits(self, assignment: Assignment) -> list[CallWait]:
         """Say why each waiting native call of a job waits, and by when it starts if that is known."""
@@ -295,7 +310,8 @@ class UnitScheduler:
         if not self._is_open_to(assignment):
             reason = WaitReason.REST if self.rest else WaitReason.ACCOUNT
         elif self._queue is not None:
-            return self._queue.waits(assignment)
+            bound_seconds = self._known_work(assignment).last_start_seconds() if assignment.queued else None
+            return self._queue.waits(assignment, bound_seconds)
         elif assignment.queued and not self._is_within_quota(assignment, assignment.next_unit.cores):
             reason = WaitReason.ACCOUNT
         else:

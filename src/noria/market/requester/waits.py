@@ -56,9 +56,11 @@ class WaitView(msgspec.Struct, frozen=True):
     machines
         The names of the machines that the reason concerns.
     latest_start
-        In Unix seconds; None if it is unknown.
+        By when the last of the calls starts, in Unix seconds; None if it is unknown.
     is_at_machine
         Whether the calls are in the queue of that one machine. Otherwise, the script still has them.
+    may_be_overtaken
+        Whether `latest_start` holds only unless new work comes first. Otherwise, a miner has promised it.
     """
 
     reason: str
@@ -66,6 +68,7 @@ class WaitView(msgspec.Struct, frozen=True):
     machines: tuple[str, ...] = ()
     latest_start: int | None = None
     is_at_machine: bool = False
+    may_be_overtaken: bool = False
 
     @property
     def sentence(self) -> str:
@@ -77,13 +80,15 @@ class WaitView(msgspec.Struct, frozen=True):
         words = WAITS_AT_MACHINE if self.is_at_machine else WAITS_IN_SCRIPT
         text = words.get(self.reason, WAITS_AT_MACHINE[UNKNOWN]).format(names)
         verb = "waits" if self.count == 1 else "wait"
-        return f"{count_of(self.count, 'call')} {verb} {place} {describe_wait(text, self.latest_start)}."
+        text = describe_wait(text, self.latest_start, may_be_overtaken=self.may_be_overtaken)
+        return f"{count_of(self.count, 'call')} {verb} {place} {text}."
 
 
-def describe_wait(text: str, latest_start: int | None) -> str:
+def describe_wait(text: str, latest_start: int | None, *, may_be_overtaken: bool) -> str:
     """Add the latest start, in Unix seconds or None if it is unknown, to the words for a reason."""
     if latest_start is None or (seconds := latest_start - time.time()) < 0:
         return f"{text}; latest start unknown"
     # A duration shows only two units, and a bound must not look earlier than it is.
     step = 3_600 if seconds > DAY_SECONDS else 60 if seconds > 3_600 else 1
-    return f"{text}; latest start in {format_duration(math.ceil(seconds / step) * step)}"
+    condition = ", unless new work comes first" if may_be_overtaken else ""
+    return f"{text}; latest start in {format_duration(math.ceil(seconds / step) * step)}{condition}"

@@ -125,6 +125,11 @@ class Host:
         return calls + self._settings.memory_bytes - self._runs.memory_bytes
 
     @property
+    def whole(self) -> Shape:
+        """What calls may have of the miner's own machine."""
+        return Shape(self._settings.cores, self._runs.memory_bytes, tuple(sizes_of(self._settings.gpus)))
+
+    @property
     def free(self) -> Shape:
         """What the calls leave of the miner's own machine."""
         return self._runs.free

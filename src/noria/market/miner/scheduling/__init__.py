@@ -10,7 +10,7 @@ may idle.
 - On one machine, `calls` refines the order of native calls. A large call gets a *reservation*, and `holds`
   keep room for calls that are on their way.
 - `backfill` lets later calls use the *gap* before a reservation, by the `timeline` of the time limits.
-- `waits` names the reasons for which calls wait.
+- `waits` names the reasons for which calls wait, and `bounds` says for how long at most.
 
 Invariants:
 

@@ -4,9 +4,10 @@ A call can keep its cores for days, so the order of `turns.FairShare` alone woul
 its *reservation* until it starts, and `holds` keep cores for calls that are on their way. Only the owner's
 calls pass both. Other calls use the reserved room only if they cannot delay the large call: see `backfill`.
 
-The call with the reservation is the only one whose latest start is known, because fair turns can overtake any
+The call with the reservation is the only one whose start is promised, because fair turns can overtake any
 other. Its time holds unless the owner sends calls, sandbox units arrive, the machine rests or sleeps, or a
-call that began in its turn restarts or needs more than the usual time for its files.
+call that began in its turn restarts or needs more than the usual time for its files. For the rest, see
+`bounds`.
 """
 
 from __future__ import annotations
@@ -319,8 +320,12 @@ class CallQueue:
             each.is_owners and each.has_backlog for each in self._assignments
         )
 
-    def waits(self, assignment: Assignment) -> list[CallWait]:
-        """Say why each queued call of a job waits, while the miner is open to it."""
+    def waits(self, assignment: Assignment, bound_seconds: float | None) -> list[CallWait]:
+        """Say why each queued call of a job waits, while the miner is open to it.
+
+        Calls without a promise get `bound_seconds`, unless they may leave for any other queue because of the
+        machine's owner.
+        """
         free = self._host.free
         yields_to_owner = self._yields_to_owner(assignment)
         last_reason = WaitReason.TURN if self._reserver is None else WaitReason.RESERVED
@@ -339,5 +344,6 @@ class CallQueue:
                     seconds = start.at - time.monotonic()
             else:
                 reason = shortage(shape, free) or last_reason
-            waits.append(CallWait(unit.number, reason, seconds))
+            has_bound = seconds is None and not yields_to_owner
+            waits.append(CallWait(unit.number, reason, seconds, bound_seconds if has_bound else None))
         return waits

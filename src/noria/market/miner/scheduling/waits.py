@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
@@ -35,11 +35,16 @@ class WaitReason(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class CallWait:
-    """A waiting call. `latest_seconds` counts from now, and is None unless the call has the reservation."""
+    """A waiting call. Its times count from now.
+
+    Only the call with the reservation has `latest_seconds`, which is a promise. Another may have
+    `bound_seconds`, which holds unless new work comes first.
+    """
 
     number: int
     reason: WaitReason
     latest_seconds: float | None = None
+    bound_seconds: float | None = None
 
 
 def shortage(shape: Shape, free: Shape) -> WaitReason | None:
@@ -53,8 +58,15 @@ def shortage(shape: Shape, free: Shape) -> WaitReason | None:
 
 def grouped(waits: Iterable[CallWait], now: float) -> tuple[WaitGroup, ...]:
     """Count the calls by their reason and their latest start, on a clock that shows `now`."""
-    counts = Counter((each.reason, each.latest_seconds) for each in waits)
+    bounds = defaultdict[tuple[WaitReason, float | None], list[float]](list)
+    for each in waits:
+        bound_seconds = math.inf if each.bound_seconds is None else each.bound_seconds
+        bounds[each.reason, each.latest_seconds].append(bound_seconds)
     return tuple(
-        WaitGroup(reason.value, count, None if seconds is None else math.floor(now + seconds + 0.5))
-        for (reason, seconds), count in counts.items()
+        WaitGroup(reason.value, len(group), _on_clock(seconds, now), _on_clock(max(group), now))
+        for (reason, seconds), group in bounds.items()
     )
+
+
+def _on_clock(seconds: float | None, now: float) -> int | None:
+    return None if seconds is None or seconds == math.inf else math.floor(now + seconds + 0.5)

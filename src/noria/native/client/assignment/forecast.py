@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET, UnsetType
 
-from noria.market.messages import Collect, Forecast, Gap, Shape
+from noria.market.messages import Collect, Forecast, Gap, OtherWork, Shape
 from noria.market.room import NOTHING, room_in
 from noria.native.calls import Call
 from noria.native.shapes import may_be_evicted, shape_of, stay_seconds
@@ -89,12 +89,26 @@ class MinerForecast:
             return None
         return ExpectedWait(max(0.0, start.at - self._now(forecast)), start.is_certain)
 
-    def waits(self) -> list[tuple[str, int, float | None]]:
-        """Return the miner's word for why calls wait, their number, and the most seconds until they start."""
+    @property
+    def other_work(self) -> OtherWork | None:
+        """What other jobs have at the miner; None if it does not say."""
+        if self.question is UNSET or self._assignment.report.queue is None:
+            return None
+        if (forecast := self._latest) is None or forecast.others is None:
+            return OtherWork(0, self._assignment.machine.cores)
+        return forecast.others
+
+    def waits(self) -> list[tuple[str, int, float | None, bool]]:
+        """Return the miner's word for why calls wait, their number, and the most seconds until they start.
+
+        The last value says whether new work may overtake them, so that the seconds are no promise.
+        """
         if (forecast := self._latest) is None:
             return []
         now = self._now(forecast)
-        return [
-            (each.reason, each.count, None if each.latest is None or each.latest < now else each.latest - now)
-            for each in forecast.waits
-        ]
+        waits = []
+        for each in forecast.waits:
+            at = each.bound if each.latest is None else each.latest
+            seconds = None if at is None or at < now else at - now
+            waits.append((each.reason, each.count, seconds, each.latest is None))
+        return waits

@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.waits import UNKNOWN, WaitView
@@ -15,11 +17,14 @@ from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.candidates import candidates
 from noria.native.client.job.funding import NativeFunding
+from noria.native.client.job.last_start import LastStart
 from noria.native.client.job.units import NativeUnitTable, likeness
 
 REFRESH_SECONDS: Final = 1.0
 JUDGED_UNITS_MAX: Final = 256
 """Judging a unit looks at every miner, so the units behind this many only count as waiting in line."""
+FOR_ROOM: Final = frozenset({"cores", "memory", "gpus", "reserved", "line"})
+"""The reasons in the script to which the time limits put an end."""
 
 
 class WaitReasons:
@@ -32,6 +37,7 @@ class WaitReasons:
         self._assignments = lifecycle.roster.current
         self._units = units
         self._funding = funding
+        self._last_start = LastStart(lifecycle, units)
         self._refreshed_at = -math.inf
         self.views: tuple[WaitView, ...] = ()
 
@@ -41,7 +47,17 @@ class WaitReasons:
         if now - self._refreshed_at >= REFRESH_SECONDS:
             self._refreshed_at = now
             at_miners = [view for each in self._assignments for view in _at_miner(each)]
-            self.views = (*at_miners, *self._in_script())
+            in_script = list(self._in_script())
+            self.views = (*at_miners, *in_script)
+            # A call that waits for anything but room can hold up those behind it for any time.
+            if all(each.reason in FOR_ROOM for each in in_script) and not self._funding.lacks_money:
+                self.views = tuple(map(self._with_last_start, self.views))
+
+    def _with_last_start(self, view: WaitView) -> WaitView:
+        """Give the job's own bound to calls for which no miner has one."""
+        if view.reason not in (("ahead",) if view.is_at_machine else FOR_ROOM):
+            return view
+        return replace(view, latest_start=self._last_start.find(), may_be_overtaken=True)
 
     def _in_script(self) -> Iterator[WaitView]:
         """Yield the calls that have no miner, apart from those that `JobView.held_back` counts."""
@@ -100,9 +116,11 @@ def _at_miner(miner: NativeAssignment) -> Iterator[WaitView]:
     if not miner.channel.is_ready:
         return  # Nothing says whether its other calls wait or run.
     unexplained = miner.report.queued
-    for reason, count, seconds in miner.forecast.waits():
+    for reason, count, seconds, may_be_overtaken in miner.forecast.waits():
         latest_start = None if seconds is None else round(time.time() + seconds)
-        yield WaitView(reason, count, names, latest_start, is_at_machine=True)
+        yield WaitView(
+            reason, count, names, latest_start, is_at_machine=True, may_be_overtaken=may_be_overtaken
+        )
         unexplained -= count
     # Short calls leave the queue before the miner says why they wait, but the job knows that itself.
     ahead = min(unexplained, sum(each.is_ahead and each.is_accepted for each in pending))

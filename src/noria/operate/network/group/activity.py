@@ -126,9 +126,16 @@ def _wait_rows(job: JobActivity) -> list[dict[str, Any]]:
     rows = []
     for each in waits:
         reason = each.reason if each.reason in WAITS_AT_MACHINE else UNKNOWN
-        latest = None if each.latest is None else now + each.latest
-        text = WAITS_AT_MACHINE[reason]
-        rows.append({"reason": reason, "count": each.count, "latest_start": latest, "text": text})
+        seconds = each.bound if each.latest is None else each.latest
+        rows.append(
+            {
+                "reason": reason,
+                "count": each.count,
+                "latest_start": None if seconds is None else now + seconds,
+                "may_be_overtaken": each.latest is None,
+                "text": WAITS_AT_MACHINE[reason],
+            }
+        )
     return rows
 
 
