@@ -16,7 +16,6 @@ from noria.market.start_bounds import slots_for
 from tests.native.fake_miners import GIB, now
 from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.lab import BRISK, DAY, HOUR, Pace, shared_lab
-from tests.simulation.sharing.test_backfill import waits_at
 
 SLOW_TICKS = Pace(True, tick_seconds=15, client_head_seconds=60, miner_head_seconds=HOUR)
 
@@ -41,6 +40,12 @@ def said_in_script(job) -> list[float | None]:
     views = [each for each in job.runner.view().waits if not each.is_at_machine]
     assert all(each.may_be_overtaken or each.latest_start is None for each in views)
     return [each.latest_start and each.latest_start - time.time() for each in views]
+
+
+def waits_at(machine) -> dict:
+    scheduler = machine.service._assignments.scheduler
+    jobs = machine.service.status().assignments
+    return {job.units[wait.number].native.call.nonce: wait for job in jobs for wait in scheduler.waits(job)}
 
 
 def submit_some(job, chance, count, cores_max):
@@ -126,6 +131,21 @@ async def test_there_is_no_time_while_the_only_machine_rests():
         await machine.rest()
         await settled(lab)
         assert said_in_script(sweep) == [None, None]
+        assert sweep.runner.view().waits[-1].sentence.endswith("because some calls wait for more than room.")
+
+
+@virtual
+async def test_there_is_no_time_behind_a_call_that_has_outlasted_its_limit():
+    async with shared_lab(BRISK) as lab:
+        machine = await lab.machine(1)
+        lab.job("ada").submit(100, limit=100)
+        await settled(lab)
+        machine.running[0].freeze()
+        sweep = lab.job("ben")
+        sweep.sweep(2, 5)
+        await settled(lab, 150)
+        ends = [each.sentence.partition("; ")[2] for each in sweep.runner.view().waits]
+        assert ends == ["latest start unknown, because other work has no known end."] * 2
 
 
 def shapes(most: int, gpus_max: int):

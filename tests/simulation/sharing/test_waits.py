@@ -14,7 +14,7 @@ from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.lab import HOUR, shared_lab
 from tests.simulation.sharing.machines import key_of
 
-NO_PROMISE = re.compile(r"; latest start (unknown|in .*, unless new work comes first)\.$")
+NO_PROMISE = re.compile(r"; latest start (unknown.*|in .*, unless new work comes first)\.$")
 
 
 @pytest.fixture(autouse=True)

@@ -43,6 +43,16 @@ WAITS_IN_SCRIPT: Final = {
     "line": "behind this job's other waiting calls",
 }
 """The same for the reasons that a job finds itself. The gap takes the machines' names."""
+FOR_ROOM: Final = frozenset({"cores", "memory", "gpus", "reserved", "turn", "line"})
+"""The reasons to which time limits put an end. Any other says itself why the latest start is unknown."""
+WHY_UNKNOWN: Final = {
+    "endless": "other work has no known end",
+    "silent": "a machine does not report its queue",
+    "blocked": "some calls wait for more than room",
+    "replicas": "replicas need several machines at once",
+    "uncounted": "the calls are too many or too new to count",
+}
+"""Why calls that wait for room have no latest start."""
 NAMES_MAX: Final = 8
 
 
@@ -61,6 +71,8 @@ class WaitView(msgspec.Struct, frozen=True):
         Whether the calls are in the queue of that one machine. Otherwise, the script still has them.
     may_be_overtaken
         Whether `latest_start` holds only unless new work comes first. Otherwise, a miner has promised it.
+    why_unknown
+        A key of `WHY_UNKNOWN`. Any other word is not shown.
     """
 
     reason: str
@@ -69,6 +81,7 @@ class WaitView(msgspec.Struct, frozen=True):
     latest_start: int | None = None
     is_at_machine: bool = False
     may_be_overtaken: bool = False
+    why_unknown: str = ""
 
     @property
     def sentence(self) -> str:
@@ -80,12 +93,15 @@ class WaitView(msgspec.Struct, frozen=True):
         words = WAITS_AT_MACHINE if self.is_at_machine else WAITS_IN_SCRIPT
         text = words.get(self.reason, WAITS_AT_MACHINE[UNKNOWN]).format(names)
         verb = "waits" if self.count == 1 else "wait"
-        text = describe_wait(text, self.latest_start, may_be_overtaken=self.may_be_overtaken)
+        why = WHY_UNKNOWN.get(self.why_unknown, "")
+        text = describe_wait(text, self.latest_start, why, may_be_overtaken=self.may_be_overtaken)
         return f"{count_of(self.count, 'call')} {verb} {place} {text}."
 
 
-def describe_wait(text: str, latest_start: int | None, *, may_be_overtaken: bool) -> str:
+def describe_wait(text: str, latest_start: int | None, why_unknown: str, *, may_be_overtaken: bool) -> str:
     """Add the latest start, in Unix seconds or None if it is unknown, to the words for a reason."""
+    if latest_start is None and why_unknown:
+        return f"{text}; latest start unknown, because {why_unknown}"
     if latest_start is None or (seconds := latest_start - time.time()) < 0:
         return f"{text}; latest start unknown"
     # A duration shows only two units, and a bound must not look earlier than it is.

@@ -55,9 +55,10 @@ function tally(job, stage) {
   return [text, quiet(`oldest ${duration(seconds)}`)];
 }
 
-function wait({ count: calls, text, latest_start: latest, may_be_overtaken: mayBeOvertaken }) {
+function wait({ count: calls, text, latest_start: latest, may_be_overtaken: mayBeOvertaken, why_unknown: why }) {
+  const unknown = why ? `unknown, because ${why}` : "unknown";
   const condition = mayBeOvertaken ? ", unless new work comes first" : "";
-  const start = latest === null ? "unknown" : [time(latest), `, in ${duration(latest - Date.now() / 1000)}`, condition];
+  const start = latest === null ? unknown : [time(latest), `, in ${duration(latest - Date.now() / 1000)}`, condition];
   return element("div", {}, `${count(calls)} `, untrusted(text), quiet("latest start: ", start));
 }
 

@@ -38,33 +38,38 @@ class LastStart:
         self._units = units
         self._due_at = -math.inf
         self._counted_units = 0
-        self._at: int | None = None
+        self._found: int | str = "uncounted"
 
-    def find(self) -> int | None:
-        """Return it in Unix seconds; None if it is unknown, or does not count the newest calls yet."""
+    def find(self) -> int | str:
+        """Return it in Unix seconds, or else a key of `noria.market.requester.waits.WHY_UNKNOWN`."""
         if (now := self._lifecycle.clock()) >= self._due_at:
             self._due_at = now + len(self._units.open) / UNITS_PER_SECOND
             self._counted_units = self._units.counts.units
             seconds = self._seconds()
-            self._at = None if seconds is None else math.ceil(time.time() + seconds)
-        return self._at if self._counted_units == self._units.counts.units else None
+            self._found = seconds if isinstance(seconds, str) else math.ceil(time.time() + seconds)
+        return self._found if self._counted_units == self._units.counts.units else "uncounted"
 
-    def _seconds(self) -> float | None:
+    def _seconds(self) -> float | str:
         config = self._lifecycle.config
         units = self._units.open.values()
         kinds = {likeness(unit): unit for unit in units}.values()
-        # Replicas wait for several machines at once, and leave slots idle meanwhile.
-        if not kinds or len(kinds) > KINDS_MAX or config.replicas > 1:
-            return None
+        if config.replicas > 1:
+            return "replicas"  # They leave slots idle while they wait for a further machine.
+        if not 0 < len(kinds) <= KINDS_MAX:
+            return "uncounted"
         miners = self._lifecycle.roster.current
         suited = [
             {*candidates(unit, miners)[0], *(one.assignment for one in unit.attempts)} for unit in kinds
         ]
         opened = [{each for each in fitting if each.is_open} for fitting in suited]
-        others = {each: each.forecast.other_work for each in set[NativeAssignment]().union(*opened)}
-        seconds = [None if work is None else work.seconds for work in others.values()]
-        if not all(opened) or None in seconds:
-            return None
+        if not all(opened):
+            return "blocked"
+        others = [each.forecast.other_work for each in set[NativeAssignment]().union(*opened)]
+        if None in others:
+            return "silent"
+        seconds = [each.seconds for each in others if each is not None]
+        if None in seconds:
+            return "endless"
         slots = sum(_slots(each, kinds) for each in set.intersection(*opened))
         slots = max(1, min(slots, config.max_running or slots))
         begun = [_seconds_left(unit) for unit in units if _has_begun(unit)]

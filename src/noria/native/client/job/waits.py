@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.machine_names import machine_name
-from noria.market.requester.waits import UNKNOWN, WaitView
+from noria.market.requester.waits import FOR_ROOM, UNKNOWN, WaitView
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.candidates import candidates
@@ -23,8 +23,6 @@ from noria.native.client.job.units import NativeUnitTable, likeness
 REFRESH_SECONDS: Final = 1.0
 JUDGED_UNITS_MAX: Final = 256
 """Judging a unit looks at every miner, so the units behind this many only count as waiting in line."""
-FOR_ROOM: Final = frozenset({"cores", "memory", "gpus", "reserved", "line"})
-"""The reasons in the script to which the time limits put an end."""
 
 
 class WaitReasons:
@@ -48,16 +46,19 @@ class WaitReasons:
             self._refreshed_at = now
             at_miners = [view for each in self._assignments for view in _at_miner(each)]
             in_script = list(self._in_script())
-            self.views = (*at_miners, *in_script)
             # A call that waits for anything but room can hold up those behind it for any time.
-            if all(each.reason in FOR_ROOM for each in in_script) and not self._funding.lacks_money:
-                self.views = tuple(map(self._with_last_start, self.views))
+            is_blocked = self._funding.lacks_money or any(each.reason not in FOR_ROOM for each in in_script)
+            views = (*at_miners, *in_script)
+            self.views = tuple(self._with_last_start(each, is_blocked=is_blocked) for each in views)
 
-    def _with_last_start(self, view: WaitView) -> WaitView:
+    def _with_last_start(self, view: WaitView, *, is_blocked: bool) -> WaitView:
         """Give the job's own bound to calls for which no miner has one."""
         if view.reason not in (("ahead",) if view.is_at_machine else FOR_ROOM):
             return view
-        return replace(view, latest_start=self._last_start.find(), may_be_overtaken=True)
+        found = "blocked" if is_blocked else self._last_start.find()
+        if isinstance(found, str):
+            return replace(view, why_unknown=found)
+        return replace(view, latest_start=found, may_be_overtaken=True)
 
     def _in_script(self) -> Iterator[WaitView]:
         """Yield the calls that have no miner, apart from those that `JobView.held_back` counts."""
@@ -118,9 +119,8 @@ def _at_miner(miner: NativeAssignment) -> Iterator[WaitView]:
     unexplained = miner.report.queued
     for reason, count, seconds, may_be_overtaken in miner.forecast.waits():
         latest_start = None if seconds is None else round(time.time() + seconds)
-        yield WaitView(
-            reason, count, names, latest_start, is_at_machine=True, may_be_overtaken=may_be_overtaken
-        )
+        why_unknown = "endless" if seconds is None and reason in FOR_ROOM else ""
+        yield WaitView(reason, count, names, latest_start, True, may_be_overtaken, why_unknown)
         unexplained -= count
     # Short calls leave the queue before the miner says why they wait, but the job knows that itself.
     ahead = min(unexplained, sum(each.is_ahead and each.is_accepted for each in pending))

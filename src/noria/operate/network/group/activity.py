@@ -18,7 +18,7 @@ from noria.client.wallet import open_wallet
 from noria.market.messages import JobActivity, MachineActivity, NativeUse, WaitGroup
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
-from noria.market.requester.waits import UNKNOWN, WAITS_AT_MACHINE
+from noria.market.requester.waits import FOR_ROOM, UNKNOWN, WAITS_AT_MACHINE, WHY_UNKNOWN
 from noria.operate.miner.folder import read_account
 from noria.operate.network.group.folder import find_member, own_names
 from noria.primitives.addresses import checksum_address
@@ -133,6 +133,7 @@ def _wait_rows(job: JobActivity) -> list[dict[str, Any]]:
                 "count": each.count,
                 "latest_start": None if seconds is None else now + seconds,
                 "may_be_overtaken": each.latest is None,
+                "why_unknown": WHY_UNKNOWN["endless"] if seconds is None and reason in FOR_ROOM else "",
                 "text": WAITS_AT_MACHINE[reason],
             }
         )
