@@ -129,7 +129,7 @@ async def explain(number: JobArgument = None, node: NodeOption = None) -> CliOut
     """Explain a job's state, or why it is waiting.
 
     Typical reasons: insufficient funds, no miner at this price, all miners busy, or miners not drawn yet.
-    Each waiting native call has its reason, and its latest start if a machine has reserved room for it.
+    Each waiting native call has its reason, and its latest start if the time limits give one.
     """
     with fitted_warnings():
         return await _explain(number, node)
