@@ -246,7 +246,7 @@ def check_outputs(tab, scene):
 
 def check_a_waiting_job(tab, scene):
     tab.open(f"{scene.web}#/mine/2")
-    assert "raise max_price" in tab.text(".part")
+    assert "yet to read its miners" in tab.text(".part")
     assert tab.facts()["Title"] == DEFUSED
     tab.sees("a run on this machine contradicts")
     tab.sees(f"[{DEFUSED}] epoch 1")

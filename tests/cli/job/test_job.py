@@ -241,12 +241,17 @@ def test_a_job_that_an_earlier_release_has_noted_is_shown(
     assert (shown["failed"], shown["stopped"]) == (2, 0)
 
 
+def test_a_job_without_a_snapshot_says_how_it_opens(journal: JobJournal, run: Run) -> None:
+    add(journal, 5, "opening", None, pid=os.getpid())
+    assert "asks machines for offers" in unwrapped(run("explain").stdout)
+
+
 @pytest.mark.parametrize(
     ("found", "words"),
     [
         (view(state="new", balance=str(NOR), units=0), "send it money"),
         (view(state="assigning", problem="nobody"), "No miner was drawn that asks for at most"),
-        (view(assignments=()), "raise max_price"),
+        (view(assignments=()), "yet to read its miners"),
     ],
 )
 def test_the_reason_for_waiting_is_reported(

@@ -70,7 +70,7 @@ def test_nothing_holds_a_job_up_that_works() -> None:
         ({"state": "assigning", "head_block": 12}, "waiting-for-block", "being drawn"),
         ({"state": "assigning", "head_block": 12, "problem": "reverted"}, "no-miner", "raise max_price"),
         ({"state": "assigning", "head_block": 80}, "expired", "paid back"),
-        ({"state": "running"}, "no-miner", "raise max_price"),
+        ({"state": "running"}, "reading-miners", "yet to read its miners"),
         ({"state": "closing"}, "closing", "paid back"),
         ({"problem": "the node is away"}, "problem", "the node is away"),
     ],

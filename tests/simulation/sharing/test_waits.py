@@ -8,6 +8,7 @@ import pytest
 
 from noria.market.miner import unit_scheduler
 from noria.market.requester import machine_names
+from noria.market.requester.assignment.channel import ChannelState
 from noria.market.requester.status import explain
 from tests.native.fake_miners import GIB
 from tests.native.virtual_jobs import virtual
@@ -80,6 +81,19 @@ async def test_every_call_of_a_long_sweep_is_counted_once():
         assert sum(int(each.split()[0]) for each in found) == 98
         assert re.match(r"64 calls wait in the script for cores on ws\d, ws\d", found[-2])
         assert found[-1].endswith("wait in the script behind this job's other waiting calls")
+
+
+@virtual
+async def test_a_machine_that_has_yet_to_be_greeted_is_not_called_asleep(monkeypatch):
+    def keep_greeting(channel):
+        channel.set_down(ChannelState.GREETING)
+
+    monkeypatch.setattr("noria.market.requester.assignment.channel.MinerChannel.set_ready", keep_greeting)
+    async with shared_lab() as lab:
+        await lab.machine(1)
+        job = lab.job("ada")
+        job.submit(1)
+        assert await waits(job) == ["1 call waits in the script for the job to connect to ws1"]
 
 
 @virtual

@@ -273,7 +273,10 @@ def explain_job(stored: StoredJob, found: JobOnChain | None, problem: str = "") 
     view = view_of(stored)
     if view is None:
         name = "The job" if stored.number is None else f"Job {stored.number}"
-        explanation = Explanation(f"{name} is {stored.state}: no details were recorded.", ())
+        details = "no details were recorded"
+        if stored.state == "opening" and stored.is_alive:
+            details = "it asks machines for offers, or its transaction waits for a block"
+        explanation = Explanation(f"{name} is {stored.state}: {details}.", ())
     else:
         explanation = explain(
             view if stored.lingers_until is None else replace(view, state=display_state(stored))

@@ -448,11 +448,8 @@ def _before_assigned(view: JobView) -> Reason:
 def _while_running(view: JobView) -> Iterator[Reason]:
     ready = [each for each in view.assignments if each.state == "ready" and not each.sits_out]
     if not view.assignments:
-        yield Reason(
-            "no-miner",
-            f"No miner asks for at most {_price(view.max_price)}: raise max_price (`noria price` shows "
-            "what miners ask).",
-        )
+        # A job only runs once it has miners, so this says nothing about prices.
+        yield Reason("reading-miners", "The job is open, and has yet to read its miners from the chain.")
     elif len(view.assignments) < miners_expected(view) and not view.is_directed:
         yield Reason(
             "fewer-miners",

@@ -32,6 +32,7 @@ WAITS_AT_MACHINE: Final = {
 """The words after "calls wait" for each `WaitReason` of a miner. Only the job itself says ``ahead``."""
 WAITS_IN_SCRIPT: Final = {
     "asleep": "for a machine that does not answer, and may be asleep ({})",
+    "connecting": "for the job to connect to {}",
     "closed": "for a machine that rests or works for its owner ({})",
     "money": "for money, because each call reserves its whole time limit",
     "cores": "for cores on {}, behind this job's earlier calls",

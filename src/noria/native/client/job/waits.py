@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from noria.market.requester.assignment.channel import ChannelState
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.waits import FOR_ROOM, UNKNOWN, WaitView
@@ -86,7 +87,8 @@ class WaitReasons:
             return "hiring", ()
         ready = [each for each in fitting if each.channel.is_ready]
         if not ready:
-            return "asleep", _names(fitting)
+            connecting = [each for each in fitting if _contact(each) == "connecting"]
+            return ("connecting", _names(connecting)) if connecting else ("asleep", _names(fitting))
         opened = [each for each in ready if each.is_open]
         if not opened:
             return "closed", _names(ready)
@@ -97,6 +99,12 @@ class WaitReasons:
             return "money", ()
         # Placing keeps room only for an older call. The oldest may just not have been looked at yet.
         return (UNKNOWN, ()) if is_first else ("reserved", _names(roomy))
+
+
+def _contact(miner: NativeAssignment) -> str:
+    """Return why a miner is not ready. It may only be asleep once an attempt to reach it has failed."""
+    early = (ChannelState.FINDING, ChannelState.GREETING, ChannelState.ATTESTING)
+    return "connecting" if miner.channel.state in early else "asleep"
 
 
 def _shortage(unit: NativeUnit, miners: list[NativeAssignment]) -> str:
@@ -113,7 +121,7 @@ def _at_miner(miner: NativeAssignment) -> Iterator[WaitView]:
     names = _names([miner])
     pending = miner.pending
     if unsent := sum(not each.is_accepted for each in pending):
-        yield WaitView("sending" if miner.channel.is_ready else "asleep", unsent, names)
+        yield WaitView("sending" if miner.channel.is_ready else _contact(miner), unsent, names)
     if not miner.channel.is_ready:
         return  # Nothing says whether its other calls wait or run.
     unexplained = miner.report.queued
