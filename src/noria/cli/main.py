@@ -10,7 +10,7 @@ import typer
 from typer._click.exceptions import NoArgsIsHelpError
 from typer.exceptions import Abort, TyperException
 
-from noria.cli.shared.errors import EXIT_FAILURE, EXIT_INTERRUPTED, report
+from noria.cli.shared.errors import EXIT_FAILURE, EXIT_INTERRUPTED, print_error, report
 from noria.cli.shared.help import examples
 from noria.cli.shared.lazy_commands import Lazy, lazy_group
 from noria.primitives.error_text import describe
@@ -65,6 +65,8 @@ COMMANDS: Final = {
     "oracle": Lazy("oracle:app", "Bring prices and other data from websites to contracts.", "Contracts"),
     "evm": Lazy("node.evm:app", "Run the EVM without a chain.", "Contracts"),
 }
+_REPORTS: Final = (["status"], ["network", "status"], ["job", "list"], ["job", "show"], ["job", "explain"])
+"""The commands whose errors keep within 80 columns on a terminal, like their other text."""
 app = typer.Typer(
     name="noria",
     cls=lazy_group(COMMANDS),
@@ -104,6 +106,7 @@ def main() -> None:
 
 
 def _run(arguments: list[str]) -> int:
+    is_fitted = any(arguments[: len(words)] == words for words in _REPORTS)
     try:
         outcome = app(args=arguments, prog_name="noria", standalone_mode=False)
         sys.stdout.flush()
@@ -112,7 +115,7 @@ def _run(arguments: list[str]) -> int:
         return EXIT_FAILURE
     except TyperException as error:
         if not isinstance(error, NoArgsIsHelpError):  # Typer has printed the help.
-            print(f"error: {_usage(error)}", file=sys.stderr)
+            print_error(_usage(error), is_fitted=is_fitted)
         return int(getattr(error, "exit_code", EXIT_FAILURE))
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
@@ -121,7 +124,7 @@ def _run(arguments: list[str]) -> int:
         sys.stdout = open(os.devnull, "w")  # noqa: SIM115, PTH123 - for the interpreter's final flush
         return EXIT_FAILURE
     except Exception as error:
-        report(error)
+        report(error, is_fitted=is_fitted)
         return int(getattr(error, "exit_code", EXIT_FAILURE))
     return outcome if isinstance(outcome, int) else 0
 
