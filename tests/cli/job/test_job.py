@@ -20,6 +20,7 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.messages import AccountName, MachineActivity
 from noria.market.requester.job_summary import Failure, JobSummary, Lane
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.progress import explain_progress
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import UnitListing
 from noria.market.requester.verification.verified_result import SignedReceipt
@@ -159,6 +160,9 @@ def test_a_job_is_waiting_if_all_its_calls_are_known_to_wait(journal, run, monke
     monkeypatch.delenv("NORIA_NODE")
     assert f"state:      {state}\n" in run("show").stdout
     assert run("explain").stdout.startswith(f"Job 7 is {state}:")
+    warned = explain_progress(view(job=7, assignments=(assignment,), **job))
+    assert warned.summary.startswith(f"Job 7 is {state}:")
+    assert all(each.sentence in unwrapped(run("show").stdout) for each in job.get("waits", ()))
     assert json.loads(run("explain", "--json").stdout)["summary"].startswith("Job 7 is running:")
 
 

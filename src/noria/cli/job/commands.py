@@ -29,7 +29,7 @@ from noria.client.stored_jobs.chain import (
 from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.closing import cancel_job
 from noria.client.stored_jobs.disputes import read_dispute_values
-from noria.client.stored_jobs.progress import progress_summary, progress_values
+from noria.client.stored_jobs.progress import progress_summary, progress_values, wait_sentences
 from noria.client.stored_jobs.store import (
     audit_story,
     explain_job,
@@ -119,7 +119,8 @@ async def _show(number: int | None, node: str | None, *, json_output: bool) -> N
         values["usage"] = usage_values(journal, stored)
     values |= {"chain": found and chain_values(found), "audits": audit_story(stored), "disputes": disputed}
     values |= await submitted.script_of(stored, node)
-    CliOutput(describe_job(values | progress_values(stored)), values, indent=2).print(as_json=json_output)
+    text = describe_job(values | progress_values(stored) | {"waits": wait_sentences(stored)})
+    CliOutput(text, values, indent=2).print(as_json=json_output)
     if problem and not json_output:
         fitted_note(problem)
 

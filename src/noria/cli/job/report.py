@@ -163,6 +163,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if answer["units"] or not least:
         yield "units", ", ".join([f"{least}{answer['done']:,} of {answer['units']:,} done", *ends])
         yield "fuel", f"{least}{answer['fuel']:,}"
+    if waits := answer.get("waits"):
+        yield "waiting", "\n".join(waits)
     if usage := answer.get("usage"):
         if peak_bytes := usage["peak_memory_bytes"]:
             where = usage["peak_label"] and f", in {usage['peak_label']}"

@@ -11,7 +11,8 @@ from noria.market.requester.errors import JobStalled
 from noria.market.requester.job import PAUSED
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import JobNotices
-from noria.market.requester.status import JobView, as_prose, explain, rough_duration
+from noria.market.requester.progress import explain_progress
+from noria.market.requester.status import JobView, as_prose, rough_duration
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.units import LOOKAHEAD_UNITS, NativeUnitTable
@@ -133,13 +134,13 @@ class NativeWatchdog:
         if self._waited.exceeds(limit, self._queue_seconds):
             waited = rough_duration(self._waited.seconds)
             advice = f"no call has run for {waited}: raise `patience` to wait longer"
-            self._units.fail_all(JobStalled(f"{advice}. {explain(self._view())}"))
+            self._units.fail_all(JobStalled(f"{advice}. {explain_progress(self._view())}"))
         elif self._has_named_sleepers():
             self._waited.explained = self._waited.seconds
         elif self._waited.seconds - self._waited.explained > WARN_SECONDS or (
             assignments and all(each.outbox.has_full_disk for each in assignments)
         ):
-            self._warn_once(self._notices.waiting, as_prose(explain(self._view())))
+            self._warn_once(self._notices.waiting, as_prose(explain_progress(self._view())))
 
     def _awaits_sleeper(self) -> bool:
         """Return whether a call of a group's job fits a machine that is away, as over a weekend.
