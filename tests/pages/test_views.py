@@ -276,6 +276,17 @@ def check_a_waiting_job(tab, scene):
     assert [(row["Results"], row["Failed"]) for row in tab.table("Timeline")] == [("250", "3")]
     assert sum(int(row["Units done"]) for row in tab.table("Throughput")) == 250
     tab.sees("0.99 units per second on average")  # 250 units in 63 steps of 4 s.
+    tab.sees("a miner's verified results")
+
+    tab.open(f"{scene.web}#/mine")
+    late = [0] * 37 + [2]
+    summary = scene.call("jobs_show", 2)["summary"] | {"step_seconds": 0.5, "done": late}
+    summary["lanes"] = [summary["lanes"][0] | {"results": late, "failed": [0] * 38}]
+    edit(tab, "jobs_show", summary=summary, native="native results are not verified")
+    tab.open(f"{scene.web}#/mine/2")
+    tab.sees("0.11 units per second on average")
+    tab.sees("a miner's results in 0.5 s")
+    assert [row["Per second"] for row in tab.table("Timeline")] == ["0.11"]
 
     tab.open(f"{scene.web}#/mine")
     edit(tab, "jobs_show", summary=None)

@@ -6,23 +6,25 @@ import { count, countOf, duration, rounded, sum } from "./format.js";
 import { addressLink, listing, note, section, table } from "./widgets.js";
 
 const moment = (seconds) => (seconds < 600 ? `${rounded(seconds)} s` : duration(seconds));
+// A slow rate keeps two digits, so that it never looks like none.
+const perSecond = (rate) => (rate < 1 ? String(Number(rate.toPrecision(2))) : rounded(rate, 2));
 
-export function timeline({ summary, replicas }) {
+export function timeline({ summary, replicas, native }) {
   if (!summary) return null;
   const { done, lanes, step_seconds: step } = summary;
   const span = (index) => `${moment(index * step)} to ${moment((index + 1) * step)}`;
   const points = done.map((units, index) => ({
     label: span(index),
     value: units,
-    text: `${rounded(units / step, 2)} units per second`,
+    text: `${countOf(units, "unit")} in ${moment(step)}`,
   }));
   const columns = [
     ["Time since the start", (point) => point.label],
     ["Units done", (point) => count(point.value), "number"],
   ];
   const highest = Math.max(...lanes.flatMap((lane) => lane.results));
-  const first = Math.max(0, done.findIndex(Boolean));
-  const rate = (numbers) => rounded(Number(sum(numbers, Number)) / ((done.length - first) * step), 2);
+  // The time before the first result counts, because the first units ran in it.
+  const rate = (numbers) => perSecond(Number(sum(numbers, Number)) / (Math.max(1, done.length) * step));
 
   function strip({ results, failed }) {
     const bar = (kind) => (units, index) => {
@@ -52,14 +54,14 @@ export function timeline({ summary, replicas }) {
         ],
       },
       note(
-        `A bar shows a miner's verified results in ${moment(step)}. Failures are red.`,
+        `A bar shows a miner's ${native ? "results" : "verified results"} in ${moment(step)}. Failures are red.`,
         replicas > 1 && ` Each unit runs on ${count(replicas)} miners, which must agree.`,
       ),
     ),
     section(
       "Throughput",
-      barChart("Units per second", points, table("Throughput", points, { columns })),
-      note(`About ${rate(done)} units per second on average, from the first result to the latest.`),
+      barChart("Units done", points, table("Throughput", points, { columns })),
+      note(`About ${rate(done)} units per second on average, from the job's start to its latest result.`),
     ),
   ];
 }
