@@ -52,10 +52,11 @@ class NativeCallOptions:
     signal: str | None = None
     connect: tuple[str, ...] = ()
     keep_on_failure: tuple[str, ...] = ()
+    conda: tuple[str, ...] = ()
 
     def keywords(self) -> dict[str, object]:
         """Return the keywords that give an executor these options, without those of its job or machine."""
-        names = {each.name for each in fields(self)} - {"replicas", "machine_bytes"}
+        names = {each.name for each in fields(self)} - {"replicas", "machine_bytes", "conda"}
         return {name: getattr(self, name) for name in names}
 
     def header(self) -> Call:
@@ -81,6 +82,7 @@ class NativeCallOptions:
             checkpoint=self._checkpoint_name(),
             connect=self.connect,
             keep_on_failure=self.keep_on_failure,
+            conda=self.conda,
         )
 
     def _with_gpus(self, limits: Call) -> Call:
