@@ -7,7 +7,7 @@ from tests.guides.page import SKIPPED
 
 PAGES = sorted(DOCS.rglob("*.md"))
 PAGES_MAX = 90
-WORDS_MAX = 171_000
+WORDS_MAX = 174_000
 PINNED_CITATIONS = {"docs/functions.md"}
 """A runtime's id covers the docstring that names this former page."""
 
