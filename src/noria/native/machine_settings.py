@@ -38,6 +38,8 @@ class MachineSettings:
         The destinations that calls may list, and the way there.
     trusts_calls
         Whether the calls are the owner's, so that they may list any destination. The pins still apply.
+    conda_channels
+        The URL of each channel from which calls may bring conda packages. A URL may hold a token.
     """
 
     folder: Path
@@ -53,6 +55,7 @@ class MachineSettings:
     reserve_bytes: int | None = None
     connections: ConnectionPolicy = field(default_factory=ConnectionPolicy)
     trusts_calls: bool = False
+    conda_channels: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
 class Installer(Protocol):
