@@ -53,6 +53,7 @@ from noria.market.requester.inside import current_grant
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.status import JobView
 from noria.native.client.backend import NativeBackend
+from noria.native.client.conda import CondaChoice, CondaLocks, CondaOption, source_of
 from noria.native.client.connections.option import Entries, owner_list, require_narrower, user_entries
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
@@ -134,6 +135,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     packages
         Installed packages that the miners install beside those that a call imports. A command gets these
         alone: their programs, and a ``python3`` that imports them.
+    conda
+        An ``environment.yml``, an explicit lock, or a list of conda-forge's packages. Their programs come
+        first on the ``PATH``, but a function keeps its own Python. Only miners that allow the channels get
+        the calls. The solved versions stay in a lock beside the file, or for a list in `resume`.
     seed
         Makes the numbers of `random`, NumPy and PyTorch repeatable. By default each run draws others.
     files
@@ -206,6 +211,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         detach: str | float | None = None,
         patience: float | None = None,
         packages: Iterable[str] = (),
+        conda: CondaOption | None = None,
         progress: bool | None = None,
         logs: Logs = None,
         wallet: Wallet | None = None,
@@ -244,6 +250,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             connect=user_entries(connect),
             keep_on_failure=kept_paths(keep_on_failure),
         )
+        self._conda = CondaChoice(CondaLocks.for_resume(resume, is_local=False), source_of(conda))
+        per_call = self._conda.applied_to(per_call)
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh)
         native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
@@ -317,6 +325,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         keep_on_failure: Iterable[AnyPath] | None = None,
         signal: str | None = None,
         packages: Iterable[str] = (),
+        conda: CondaOption | None = None,
         progress: bool | None = None,
         logs: Logs = None,
         seed: int | None = None,
@@ -372,6 +381,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             keep_on_failure=kept_paths(keep_on_failure),
         )
         workers = calls_at_once(per_call.header(), max_workers)
+        choice = CondaChoice(CondaLocks.for_resume(resume, is_local=True), source_of(conda))
+        per_call = choice.applied_to(per_call)
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh)
         # A fingerprint would not notice that such a package has been rebuilt.
@@ -385,6 +396,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         refuse_prepaid(run)
         job = LocalJob(max_workers, logs=logs, allowed=allowed)
         self = cls.__new__(cls)
+        self._conda = choice
         self._open(
             native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers, run
         )
@@ -492,14 +504,15 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         secrets: Mapping[str, str] | None = None,
         miners: Sequence[Address | str] | None = None,
         labels: Iterable[str] | None = None,
+        conda: CondaOption | None = None,
         **refused: object,
     ) -> Self:
         """Return a view: an executor with the same job and budget, whose calls have other options.
 
         An option that is left out keeps its value. `env` and `secrets` add to the variables, and ``""``
-        removes the checkpoint, the signal or the destinations. The view's `shutdown`, and so its ``with``
-        block, ends only its own calls. `miners` chooses among the executor's machines, and `labels` adds to
-        its labels. A resume folder tells results apart by these two, as it does by `env`.
+        removes the checkpoint, the signal, the destinations or `conda`. The view's `shutdown`, and so its
+        ``with`` block, ends only its own calls. `miners` chooses among the executor's machines, and `labels`
+        adds to its labels. A resume folder tells results apart by these two, as it does by `env`.
 
         Raises
         ------
@@ -519,7 +532,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             "signal": signal,
             "connect": None if connect is None else user_entries(connect),
         }
-        refuse_in_view(self._backend.kind, refused, [*given, "env", "secrets", "miners", "labels"])
+        refuse_in_view(self._backend.kind, refused, [*given, "env", "secrets", "miners", "labels", "conda"])
         changes = {name: value for name, value in given.items() if value is not None}
         if gpus == 0:
             changes = {"gpu_memory": None, "gpu_price": None} | changes
@@ -534,7 +547,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
                 self._lifetime.check_open()
                 wish = view_wish(self._job, wish, miners, labels)
         view = copy(self)
-        options = replace(self._backend.native.options, **changes)
+        view._conda = self._conda.for_view(conda)
+        options = view._conda.applied_to(replace(self._backend.native.options, **changes))
         view._backend = self._backend.with_options(options, env, secrets)
         view._backend.native.wish = wish
         view._dispatcher = self._dispatcher.for_view(view._backend)

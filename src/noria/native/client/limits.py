@@ -20,6 +20,7 @@ from noria.native.calls import (
     MEMORY_BYTES_MIN,
     SIGNALS,
     Call,
+    check_env,
     pack_header,
 )
 from noria.primitives.errors import InvalidOption
@@ -53,11 +54,23 @@ class NativeCallOptions:
     connect: tuple[str, ...] = ()
     keep_on_failure: tuple[str, ...] = ()
     conda: tuple[str, ...] = ()
+    conda_variables: tuple[tuple[str, str], ...] = ()
 
     def keywords(self) -> dict[str, object]:
-        """Return the keywords that give an executor these options, without those of its job or machine."""
-        names = {each.name for each in fields(self)} - {"replicas", "machine_bytes", "conda"}
+        """Return the keywords that give an executor these options, but not its job, machine and conda."""
+        names = {each.name for each in fields(self)} - {
+            "replicas",
+            "machine_bytes",
+            "conda",
+            "conda_variables",
+        }
         return {name: getattr(self, name) for name in names}
+
+    def with_variables(self, env: tuple[tuple[str, str], ...]) -> Call:
+        """Return the `header` with the variables of the conda environment and of `env`, which wins."""
+        merged = tuple(sorted((dict(self.conda_variables) | dict(env)).items()))
+        check_env(merged)
+        return msgspec.structs.replace(self.header(), env=merged)
 
     def header(self) -> Call:
         """Return a header with the limits, checkpoint and destinations, or raise `ValueError`."""

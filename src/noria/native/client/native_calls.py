@@ -18,7 +18,7 @@ from noria.client.trust import checked_trust
 from noria.market.requester.machine_wish import MachineWish
 from noria.native.bootstrap.calls import call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
-from noria.native.calls import FOLDER_BYTES_MAX, check_env
+from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
@@ -56,9 +56,8 @@ class NativeCalls:
         mirror: bool = False,
     ) -> None:
         self.trusts = checked_trust(trust_results)
-        check_env(setup.env)
         self.options = options
-        self.limits = msgspec.structs.replace(options.header(), env=setup.env)
+        self.limits = options.with_variables(setup.env)
         self.streams = RandomStreams(seed)
         self._builder = ImageBuilder(origins, setup, is_seeded=self.streams.is_seeded)
         self.files = ExecutorFiles(
@@ -117,11 +116,10 @@ class NativeCalls:
         """Return a copy with other options and further variables. It shares the files and random streams."""
         other = copy(self)
         setup = self.setup.with_variables(env, secrets)
-        check_env(setup.env)
         other.options = options
         # Other options may need another jail.
         other.sole_worker = None
-        other.limits = msgspec.structs.replace(options.header(), env=setup.env, folder=self.limits.folder)
+        other.limits = msgspec.structs.replace(options.with_variables(setup.env), folder=self.limits.folder)
         if self.returns_prints:
             other.return_prints()
         if setup.env != self.setup.env:

@@ -1,4 +1,4 @@
-"""Find out which machines have a call's command, and which know the option ``mirror``.
+"""Find out which machines have a call's command, allow its conda channels, and know the option ``mirror``.
 
 An offer answers for one command only. A job therefore asks each of its miners again when a new command
 appears. Ordering the call instead would show the same, but only after an upload, and after a cap has taken
@@ -11,11 +11,13 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final, TypeAlias
 
 from noria.bindings.access import ChainAccessError
 from noria.native.calls import Call
 from noria.native.client.mirror import LACKS_MIRROR
+from noria.native.conda.locks import NEED_PREFIX, conda_need
 from noria.native.programs import HOW_TO_ADD
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.types import Address
@@ -31,14 +33,24 @@ FRESH_SECONDS: Final = 10.0
 REPEAT_SECONDS: Final = 300.0
 """While other machines have a command and its calls wait, those that lack it are asked this often."""
 POLL_SECONDS: Final = 0.02
+LACKS_CONDA: Final = "runs Noria 0.7, which lacks conda: ask its owner to update"
 
 Software: TypeAlias = Mapping[str, bool]
 """Whether a machine has each command, and `MIRROR`. What is missing here is unknown."""
 
 
+_conda_need: Final = lru_cache(NEEDS_MAX)(conda_need)
+"""Placing asks for each call and miner, and a lock has hundreds of lines."""
+
+
+def first_question(call: Call) -> str:
+    """Return the command for which a request for offers asks."""
+    return _conda_need(call.conda) if call.conda else call.machine_program
+
+
 def needs_of(call: Call) -> list[str]:
     """Return the keys of `Software` that a call depends on."""
-    program = call.machine_program
+    program = first_question(call)
     # A relative path names one of the call's own files.
     needs = [program] if program and ("/" not in program or program.startswith("/")) else []
     return [*needs, MIRROR] if call.folder else needs
@@ -46,10 +58,27 @@ def needs_of(call: Call) -> list[str]:
 
 def software_lack(software: Software, call: Call) -> str:
     """Say what a machine is known to lack for a call; empty if nothing."""
+    # Both options are of the same release. So the first offer decides, even if a later question stays open.
+    if call.conda and not software.get(MIRROR, True):
+        return LACKS_CONDA
     for need in needs_of(call):
-        if not software.get(need, True):
-            return LACKS_MIRROR if need == MIRROR else f"lacks the command {need!r} ({HOW_TO_ADD})"
+        if software.get(need, True):
+            continue
+        if need == MIRROR:
+            return LACKS_MIRROR
+        return _conda_lack(need) if call.conda else f"lacks the command {need!r} ({HOW_TO_ADD})"
     return ""
+
+
+def _conda_lack(need: str) -> str:
+    """Explain a "no", which does not say which of the channels a machine refuses."""
+    channels, _, subdir = need.removeprefix(NEED_PREFIX).partition("@")
+    named = f"all of the conda channels {channels}" if "," in channels else f"the conda channel {channels}"
+    platform = f" on {subdir}" if subdir else ""
+    return (
+        f"does not allow {named} (its owner can add `--native-conda {channels}`; the machine or its agents "
+        f"also need Noria's extra conda{platform})"
+    )
 
 
 def has_software(software: Software, call: Call) -> bool:

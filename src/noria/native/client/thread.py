@@ -55,7 +55,7 @@ from noria.native.client.search import (
     split_by_consent,
 )
 from noria.native.client.sleepers import ASLEEP, Sleepers
-from noria.native.client.software import Software, SoftwareSurvey
+from noria.native.client.software import Software, SoftwareSurvey, first_question
 from noria.native.gpus.prices import asked_gpu_prices, gpu_prices
 from noria.network.transport import Transport
 from noria.primitives.amounts import exact_amount
@@ -385,7 +385,7 @@ class NativeJobThread(JobThread):
         royalty = await self._connected.royalty(PROGRAM)
         banned = self._journal.bans(self._connected.access.genesis_root)
         search = self._search(self._connect or call.connect)
-        answers = await search.ask(miners, call.machine_program, plan.max_price - royalty, banned)
+        answers = await search.ask(miners, first_question(call), plan.max_price - royalty, banned)
         if self._sleepers is not None:
             await self._sleepers.update(answers)
         offers, problems = split_answers(answers)

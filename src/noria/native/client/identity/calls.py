@@ -267,6 +267,8 @@ def _environment_fingerprint(native: NativeCalls) -> Fingerprint:
         "the names of the secrets": tuple(sorted(secret_names)),
         # A call may have caught a refusal, and returned a fallback.
         "connect": native.limits.connect,
+        "the conda environment": native.options.conda,
+        "the variables of the conda environment": native.options.conda_variables,
         # A result may hold the name of the working folder.
         "the folder of mirror": native.limits.folder,
         # Equal calls on different machines may measure these, so their results must not change places.
