@@ -33,6 +33,7 @@ COMMANDS: Final = {
     "receipt": Lazy("job.receipt:app", "Verify miners' receipts offline.", "Compute"),
     "program": Lazy("program.commands:app", "Inspect and publish WebAssembly programs.", "Compute"),
     "runtime": Lazy("runtime:app", "Manage language runtimes, such as Python.", "Compute"),
+    "conda": Lazy("native.conda:app", "Lock the conda environments of native calls.", "Compute"),
     "data": Lazy("data:app", "Run approved scripts on private data, or offer your own.", "Compute"),
     "deploy": Lazy("app.deploy:deploy", "Have three miners host a web application, or update it.", "Hosting"),
     "app": Lazy("app:app", "Try and manage web applications that miners host.", "Hosting"),

@@ -56,7 +56,8 @@ def collect_lines(
                 "--files have changed since the command, and --writes could replace the changes: undo them, "
                 "and collect again. The fetched results are safe"
             )
-        record = stack.enter_context(open_run(output_dir, command, folder, terms.files_id, terms.pins))
+        opened = open_run(output_dir, command, folder, terms.files_id, terms.pins, terms.conda)
+        record = stack.enter_context(opened)
         calls = CommandMap(
             terms.template,
             terms.lines,

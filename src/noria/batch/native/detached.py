@@ -48,6 +48,8 @@ class RunTerms(msgspec.Struct, frozen=True):
     pins: tuple[str, ...]
     labels: tuple[str, ...]
     options: dict[str, int | float | str | tuple[str, ...] | None]
+    conda: str = ""
+    """The digest of the conda environment."""
 
 
 DIFFERENCES: Final = {
@@ -61,6 +63,7 @@ DIFFERENCES: Final = {
     "pins": "other --packages",
     "labels": "other --labels",
     "options": "other limits or options for each call",
+    "conda": "another environment of --conda",
 }
 
 

@@ -62,6 +62,8 @@ class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
     mirrored: str = ""
     """With ``--mirror``, the folder in which the calls work. Their results may hold its name."""
     packages: tuple[str, ...] = ()
+    conda: str = ""
+    """The digest of the conda environment."""
 
 
 class RunRecord:
@@ -111,6 +113,7 @@ def opened_record(
     connect: tuple[str, ...] = (),
     mirrored: str = "",
     packages: tuple[str, ...] = (),
+    conda: str = "",
 ) -> Iterator[RunRecord]:
     """Lock a folder's record, or create it.
 
@@ -134,7 +137,7 @@ def opened_record(
         earlier = read_value(folder / "run", _SavedRun)
         zone = earlier.zone if earlier else command_zone()
         run_id = earlier.id if earlier else os.urandom(16)
-        run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored, packages)
+        run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored, packages, conda)
         if run != earlier:
             # A command that has only failed may be corrected.
             if any(ending.error is None for ending in _endings(lines)):
@@ -166,6 +169,8 @@ def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
     if earlier.packages != run.packages:
         lost = [pin for pin in earlier.packages if pin not in run.packages]
         return f"from --packages with {', '.join(lost)[:300]}" if lost else "from fewer --packages"
+    if earlier.conda != run.conda:
+        return "from another lock or other variables of --conda" if earlier.conda else "without --conda"
     return "from other --files, or from before a change to them"
 
 

@@ -38,6 +38,7 @@ from noria.market.requester.errors import BudgetSpent, TopUpRefused
 from noria.market.requester.inside import current_grant
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.commands.packages import pinned_versions
+from noria.native.client.conda.lock_files import LockedEnvironment
 from noria.native.client.connections.option import owner_list
 from noria.native.client.detached.option import detach_seconds
 from noria.native.client.executor import NativeExecutor
@@ -67,6 +68,8 @@ class NativeCommand:
         Whether the calls work under the current folder's own name. See `NativeExecutor`.
     packages
         The Python packages whose programs and modules the command gets.
+    conda
+        The conda environment whose programs the command gets.
     labels
         The labels that a miner's machine must have.
     options
@@ -86,6 +89,7 @@ class NativeCommand:
     writes: Sequence[str] = field(default=(), kw_only=True)
     mirror: bool = field(default=False, kw_only=True)
     packages: Sequence[str] = field(default=(), kw_only=True)
+    conda: LockedEnvironment = field(default_factory=LockedEnvironment, kw_only=True)
     labels: Sequence[str] = field(default=(), kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
@@ -150,7 +154,7 @@ def run_lines(
         # This comes first, because opening the record adopts a changed command if no line has succeeded.
         run = None if output_dir is None else unfinished_run(output_dir, terms)
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
-        record = stack.enter_context(open_run(place, command, folder, files_id, pins))
+        record = stack.enter_context(open_run(place, command, folder, files_id, pins, command.conda.digest))
         jobs = job.options.get("max_running")
         halt = Halt(command.halt, jobs and jobs // _replicas(job, command))
         earlier = None if run is None else run.first_attempts
@@ -214,11 +218,16 @@ def unit_folder(job: BatchJob, command: NativeCommand) -> UnitFolder:
 
 @contextmanager
 def open_run(
-    place: Path, command: NativeCommand, folder: UnitFolder, files_id: bytes, pins: tuple[str, ...]
+    place: Path,
+    command: NativeCommand,
+    folder: UnitFolder,
+    files_id: bytes,
+    pins: tuple[str, ...],
+    conda: str,
 ) -> Iterator[RunRecord]:
     """Lock a command's record, and give the calls the folders that they had in earlier runs."""
     mirrored = str(Path.cwd()) if command.mirror else ""
-    with opened_record(place, command.template, files_id, command.connect, mirrored, pins) as record:
+    with opened_record(place, command.template, files_id, command.connect, mirrored, pins, conda) as record:
         if folder.places is not None:
             folder.give_folders(record.steady_folders(folder.places.folders()))
         yield record
@@ -289,6 +298,7 @@ def _terms(command: NativeCommand, folder: UnitFolder, files_id: bytes, pins: tu
         pins,
         tuple(command.labels),
         cast("dict[str, Any]", command.options.keywords()),
+        command.conda.digest,
     )
 
 
@@ -307,6 +317,7 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         "writes": [] if command.writes else None,
         "mirror": command.mirror,
         "packages": command.packages,
+        "conda": command.conda,
         "max_running": job.options.get("max_running") or least_limit,
         "progress": False,
         "logs": job.options.get("logs", False),

@@ -155,6 +155,16 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = None
+    conda: Annotated[
+        str | None,
+        typer.Option(
+            metavar="FILE",
+            help="An environment.yml or explicit lock whose programs the command gets. The miners must allow "
+            "its channels.",
+            show_default=False,
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
     mirror: Annotated[
         bool,
         typer.Option(
@@ -188,6 +198,7 @@ class CallOptions:
             "--checkpoint": self.checkpoint,
             "--keep-on-failure": self.keep_on_failure or None,
             "--packages": self.packages or None,
+            "--conda": self.conda,
             "--signal": self.signal,
             "--connect": self.connect or None,
             "--mirror": self.mirror or None,
@@ -196,7 +207,9 @@ class CallOptions:
         for option, value in limits.items():
             if value is not None and not self.native:
                 raise BadArgument(f"{option} needs --native: remove the option")
-        # An empty value, as from an unset shell variable, must not mean "any machine".
+        # An empty value, as from an unset shell variable, must not mean "any machine" or "none".
+        if self.conda == "":
+            raise BadArgument("--conda names no file: name one, or remove the option")
         if self.labels and not comma_separated(self.labels):
             raise BadArgument("--labels names no label: name one, or remove the option")
 

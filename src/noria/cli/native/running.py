@@ -15,7 +15,7 @@ from noria.batch.folder import with_writes_flags
 from noria.batch.halt import When
 from noria.batch.native.lines import Line, plan_lines
 from noria.batch.native.map import CommandMap
-from noria.batch.native.record import Ending
+from noria.batch.native.record import NAME, Ending
 from noria.batch.native.running import NativeCommand, run_lines
 from noria.batch.program import output_fields
 from noria.cli.job.files import Files
@@ -26,6 +26,7 @@ from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import comma_separated
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
+from noria.native.client.conda import CondaLocks, source_of
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.node.logs import configure_logging
 from noria.primitives.errors import BadArgument, InvalidOption
@@ -49,18 +50,22 @@ def run_command(
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
     show_command_warnings()
     template = (files.script, *(files.arguments or ()))
+    lines = plan_lines(template, files.map_file, encoding, TERMINAL)
+    locks = CondaLocks(files.output_dir and files.output_dir / NAME, is_local=is_local)
     try:
         kept = kept_paths(native.keep_on_failure)
+        conda = locks.environment(source_of(native.conda), has_gpus=bool(native.gpus))
     except InvalidOption as error:
         raise BadArgument(error.for_flag()) from None
     command = NativeCommand(
         template,
-        plan_lines(template, files.map_file, encoding, TERMINAL),
+        lines,
         files=files.names or (),
         output_dir=files.output_dir,
         writes=files.writes or (),
         mirror=native.mirror,
         packages=native.packages or (),
+        conda=conda,
         labels=comma_separated(native.labels),
         options=NativeCallOptions(
             cores_per_call=native.cores_per_call,

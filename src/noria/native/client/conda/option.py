@@ -108,6 +108,19 @@ class CondaLocks:
                 self._known[source, target] = self._find(source, target)
             return self._known[source, target]
 
+    def store(self, name: str, *, has_gpus: bool = False) -> Path:
+        """Lock a file, and return the lock's path: its own, if it has all hashes. Raise `InvalidOption`."""
+        source = source_of(Path(name))
+        environment = self.environment(source, has_gpus=has_gpus)
+        if not isinstance(source, CondaFile):
+            return Path(name)
+        target = SolveTarget(self.subdir, has_gpus)
+        if (found := read_lock(lock_path(source.path, target))) is not None and found[1] == environment:
+            return lock_path(Path(name), target)
+        if stated_lock(recipe_of_text(source.text, self.subdir)):
+            return Path(name)
+        raise RecipeError("lies where no lock can be written: copy it to another folder").about(repr(name))
+
     def _find(self, source: CondaFile | Recipe, target: SolveTarget) -> LockedEnvironment:
         subject = repr(source.name)[:200] if isinstance(source, CondaFile) else f"{list(source.specs)!r:.100}"
         try:
