@@ -25,7 +25,7 @@ from noria.market.miner import assignment, assignment_table, interval_set, self_
 from noria.market.miner import service as miner_service
 from noria.market.miner.payment import settlement
 from noria.market.miner.scheduling import turns
-from noria.market.miner.storage import blob_cache, journal, orders, pieces
+from noria.market.miner.storage import blob_cache, journal, orders, pieces, returned
 from noria.market.miner.storage import folders as folder_store
 from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import BURST_UNITS
@@ -264,6 +264,8 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "UploadStore._sources": of(upload_store, "PROGRAMS_MAX", more=1),
     "UploadStore._pinned": at_most(1),
     "UploadStore._refused": of(upload_store, "REFUSED_MAX"),
+    "ReturnedChunks._copies": of(returned, "COPIES_MAX"),
+    "ReturnedChunks._copies[]": lambda owner, target: owner._store.quota_bytes >> 19,
     "FolderStore._assignments": of(assignment_table, "ASSIGNMENTS_MAX"),
     "AssignmentFolders._open": at_most(folder_store.MEMORY_BYTES_MAX // folder_store.FOLDER_MEMORY_BYTES),
     "AssignmentFolders._closed": at_most(folder_store.MEMORY_BYTES_MAX // folder_store.FOLDER_MEMORY_BYTES),

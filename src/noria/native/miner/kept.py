@@ -20,11 +20,14 @@ import msgspec
 
 from noria.market.miner.storage import journal_records
 from noria.market.miner.storage.journal import MinerJournal
+from noria.market.miner.storage.returned import ReturnedChunks
+from noria.native.large_files import FILE_BYTES_MIN, large_files
 from noria.native.outputs import split_result, spooled
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.system.storage import sync_descriptor
 from noria.work.files.source import FolderSource
+from noria.work.results.decode import MalformedResult
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status
 
@@ -106,6 +109,8 @@ class KeptResults:
         self.size = 0
         self._counts = Counter[bytes]()
         self._sizes = Counter[bytes]()
+        self._caching: dict[str, asyncio.Task[None]] = {}
+        """The tasks that still read files, by the files' names."""
 
     async def open(self) -> None:
         """Load the rows and delete the files that have none, or raise `MinerJournalError` or `OSError`."""
@@ -159,7 +164,22 @@ class KeptResults:
 
     async def _delete_file(self, written: asyncio.Future[None], file: str) -> None:
         await asyncio.wait([written])
+        if file in self._caching:
+            await asyncio.wait([self._caching[file]])
         await asyncio.to_thread(self.remove, self._folder / file)
+
+    def cache(self, kept: KeptResult, returned: ReturnedChunks) -> None:
+        """Begin to copy a result's large files to where later calls find their inputs."""
+        if kept.chunk_bytes >= FILE_BYTES_MIN:
+            self._caching[kept.file] = self._tasks.spawn(self._cache(kept, returned))
+
+    async def _cache(self, kept: KeptResult, returned: ReturnedChunks) -> None:
+        try:
+            # The requester learns of the damage when it reads the result.
+            with suppress(OSError, MalformedResult):
+                await returned.keep(*await asyncio.to_thread(self._large_chunks, kept))
+        finally:
+            del self._caching[kept.file]
 
     def sweep(self, open_assignments: Set[int], needed: Set[Key], waiting: Set[bytes]) -> None:
         """Delete the results that no order has `needed` and that are acknowledged, too old or in the way.
@@ -237,6 +257,11 @@ class KeptResults:
             return None
         files = _files(self._folder / kept.file, kept.status, kept.chunk_bytes, kept.output_bytes)
         return files.read(chunk) if chunk in files.folder.chunks else None
+
+    def _large_chunks(self, kept: KeptResult) -> tuple[FolderSource, dict[BlobId, int]]:
+        files = _files(self._folder / kept.file, kept.status, kept.chunk_bytes, kept.output_bytes)
+        sizes = files.folder.chunks
+        return files, {chunk: sizes[chunk] for entry in large_files(files.folder) for chunk in entry.chunks}
 
 
 @lru_cache(maxsize=8)

@@ -181,8 +181,12 @@ class CallOrder:
                 self.runs.kill(self.key, "its order was cancelled")
 
     def mark_paid(self) -> None:
-        """Record that the run is paid."""
+        """Record that the run is paid, and cache its files."""
         assert self.kept is not None
+        # No sooner, or a call could read the files for free. No later, because the next call's order may
+        # overtake the acknowledgement.
+        if not self.kept.is_paid:
+            self.runs.kept.cache(self.kept, self.runs.uploads.returned)
         self.kept.is_paid = True
         self.runs.kept.save(self.key)
 
@@ -241,7 +245,7 @@ class Runs:
     ) -> None:
         self._machine = machine
         self._settings = settings
-        self._uploads = uploads
+        self.uploads = uploads
         self.memory_bytes = settings.memory_bytes
         self.kept = kept
         self._on_change = on_change
@@ -394,7 +398,7 @@ class Runs:
         # Most first runs need not wait: if a crash loses their count, the call only gets one further run.
         if unit.start_written is not None and (unit.starts or call.connect):
             await asyncio.wait([unit.start_written])
-        pieces = await load_parts(self._uploads, unit.parts[1:])
+        pieces = await load_parts(self.uploads, unit.parts[1:])
         # A turn in another thread takes longer than copying or hashing a little data.
         is_small = sum(map(len, pieces)) <= JOIN_BYTES_MAX
         payload = memoryview(b"".join(pieces) if is_small else await asyncio.to_thread(b"".join, pieces))

@@ -13,6 +13,7 @@ work certificate may still need it, and *idle* if nothing needs it.
 - `uploads` receives blobs, manifests and programs, and enforces the share. `pieces` joins their pieces, and
   `blob_cache` keeps the latest blobs in memory.
 - `inputs`, `folders` and `outputs` keep the accounts of the three kinds of data within that share.
+- `returned` caches the chunks of returned files, which later folders may need.
 - `orders` keeps the orders of detached jobs in the journal, with the statements of `order_records`.
 - `order_inputs` holds all that the units of one order need, while the miner handles the order.
 

@@ -22,6 +22,7 @@ from typing import Final, TypeVar
 from noria.market.messages import FOLDER_REFUSED, NO_ROOM
 from noria.market.miner.admission import Declined
 from noria.market.miner.storage.outputs import is_output_holder
+from noria.market.miner.storage.returned import ReturnedChunks
 from noria.work.blobs.errors import BlobStoreError
 from noria.work.blobs.files import HashedBlob
 from noria.work.blobs.store import BlobStore
@@ -95,8 +96,16 @@ class AssignmentFolders:
         The chunks of open folders that are not known to be stored and pinned.
     """
 
-    def __init__(self, store: BlobStore, disk: ThreadPoolExecutor, holder: str, bytes_max: int) -> None:
+    def __init__(
+        self,
+        store: BlobStore,
+        returned: ReturnedChunks,
+        disk: ThreadPoolExecutor,
+        holder: str,
+        bytes_max: int,
+    ) -> None:
         self._store = store
+        self._returned = returned
         self._disk = disk
         self._holder = holder
         self._bytes_max = bytes_max
@@ -175,6 +184,7 @@ class AssignmentFolders:
             if held.source.folder.id in self._closed:
                 self._reserve(held, fits)
             if wanted := {chunk: chunks[chunk] for chunk in chunks.keys() & self.absent}:
+                await self._returned.wait_for(wanted.keys())
                 pin = partial(self._store.pin_present, is_private=is_output_holder, sync=False)
                 self.absent -= await self._on_disk(partial(pin, wanted, self._holder))
 
@@ -276,11 +286,13 @@ class FolderStore:
         self._bytes_max = bytes_max
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="noria-folders")
         self._assignments: dict[int, AssignmentFolders] = {}
+        self.returned = ReturnedChunks(store)
         # Only stored orders survive a restart, and they open their folders again.
         store.release_all(_HOLDERS)
 
     def close(self) -> None:
-        """Unpin all chunks and end the thread."""
+        """Unpin all chunks and end the threads."""
+        self.returned.close()
         for assignment_id in list(self._assignments):
             self.deactivate(assignment_id)
         self._disk.shutdown()
@@ -290,7 +302,7 @@ class FolderStore:
         if assignment_id not in self._assignments:
             holder = f"{_HOLDERS}{assignment_id}"
             self._assignments[assignment_id] = AssignmentFolders(
-                self._store, self._disk, holder, self._bytes_max
+                self._store, self.returned, self._disk, holder, self._bytes_max
             )
 
     def deactivate(self, assignment_id: int) -> None:

@@ -105,6 +105,7 @@ class UploadStore:
         self._partials = PartialUploads(folder / "partial", self._store, self.share_bytes)
         self.outputs = OutputStore(self._store)
         self._folders = FolderStore(self._store, folder_bytes_max)
+        self.returned = self._folders.returned
         self._pinned = pinned
         self._program_bytes_max = program_bytes_max
         self._cache = BlobCache(self._store)

@@ -49,6 +49,8 @@ class NativeUnit:
         The idle miner for which it was last recalled.
     failures
         Where the calls of its function have failed; None in a detached job.
+    marks
+        The sample of its large files by which it chooses among miners; None until it has a choice.
     added_at
         When the job has got it.
     sleepers
@@ -75,6 +77,7 @@ class NativeUnit:
     next_miner: NativeAssignment | None = None
     least_waits: dict[Address, float] = field(default_factory=dict)
     failures: FunctionFailures | None = None
+    marks: dict[BlobId, int] | None = None
 
     @property
     def is_short(self) -> bool:

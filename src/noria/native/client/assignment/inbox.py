@@ -16,6 +16,7 @@ from noria.market.requester.verification.claim_checks import InvalidClaim, check
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.native.client.assignment.ahead import HEAVY_BYTES
 from noria.native.client.assignment.attempts import Attempt, OrderStage, OrderWithdrawal
+from noria.native.client.assignment.holders import HOLDERS
 from noria.native.client.assignment.room import MinerReport
 from noria.native.client.result import NativeResult, masked_log, masked_output
 from noria.native.client.values.returned import appendix_of
@@ -251,6 +252,7 @@ class NativeInbox:
         self.channel.receive(signed.receipt)
         self.channel.verify(signed.receipt)
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
+        HOLDERS.note(self._assignment.claimant.miner, folder)
         files = None
         if self._spool_folder is None and not is_salvage(folder, unit.call):
             folder = appendix_of(folder)

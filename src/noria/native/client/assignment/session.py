@@ -20,6 +20,7 @@ from noria.market.requester.transfer.uploads import Uploader
 from noria.market.requester.units import WorkUnit
 from noria.native.client.assignment.ahead import HEAVY_BYTES
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.holders import HOLDERS
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.search import NoNativeOffer
 from noria.primitives.concurrency.background import race, stop_tasks
@@ -174,6 +175,7 @@ class NativeSession:
         missing = await self._uploader.open_folder(source.folder, asks_first=outbox.lacks_room)
         if await self._uploader.send_chunks(source, missing, on_chunk, is_needed):
             outbox.folder = source.folder.id
+            HOLDERS.note(self._claimant.miner, source.folder)
 
     async def _download_all(self) -> None:
         assignment = self._assignment

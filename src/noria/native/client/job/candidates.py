@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from noria.native.client.assignment.attempts import NativeUnit
+from noria.native.client.assignment.holders import HOLDERS, sample_of
 from noria.native.client.assignment.state import NativeAssignment
 from noria.primitives.types import Address
 
@@ -28,7 +29,10 @@ def candidates(
 
 
 def by_preference(unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:
-    """Return the miners with room: first those that are idle and need no higher cap, and the emptiest."""
+    """Return the miners with room: first those that are idle and need no higher cap.
+
+    Among those, the one with most of the call's files comes first, and then the emptiest.
+    """
     roomy = [each for each in miners if each.room.fits(unit.call)]
     if len(roomy) < 2:
         return roomy
@@ -41,6 +45,19 @@ def by_preference(unit: NativeUnit, miners: list[NativeAssignment]) -> list[Nati
             # A miner without a report shows other jobs only when a call waits there, so calls try all.
             each.left_at if each.report.queue is None and unit.attempts else -math.inf,
             each.payment.slack < unit.work.fuel_limit * each.budget.price,
+            -_saved_bytes(unit, each),
             -each.room.left()[0],
         ),
     )
+
+
+def _saved_bytes(unit: NativeUnit, miner: NativeAssignment) -> int:
+    """Return about how much of a call's files a miner has; 0 unless the call could start there at once."""
+    if unit.work.folder is None:
+        return 0
+    if unit.marks is None:
+        unit.marks = sample_of(unit.work.folder.folder)
+    held_bytes = HOLDERS.held_bytes(miner.claimant.miner, unit.marks)
+    # An order leaves only after the uploads of those before it.
+    is_free = held_bytes and miner.room.can_start(unit.call) and not miner.channel.up.transfers
+    return held_bytes if is_free else 0
