@@ -7,11 +7,14 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from noria.market.messages import GPU_CORES
 from noria.native.connections.policy import ConnectionPolicy
 from noria.native.gpus.devices import Gpu
+
+if TYPE_CHECKING:
+    from noria.native.packages.cache import WheelCache
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +62,13 @@ class MachineSettings:
 
 
 class Installer(Protocol):
-    """Provides the packages of Python calls, from the disk that holds its `folder`."""
+    """Provides the packages of Python calls, from the disk that holds its `folder`.
+
+    Conda environments share its `cache`.
+    """
 
     folder: Path
+    cache: WheelCache
 
     def use(
         self,

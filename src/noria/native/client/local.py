@@ -25,6 +25,7 @@ from noria.native.calls import PROGRAM, Call, split_input
 from noria.native.client.logs import native_publisher
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.result import NativeResult, masked_log, masked_output
+from noria.native.conda.channels import own_channels
 from noria.native.connections.destinations import AllowList
 from noria.native.connections.policy import ConnectionPolicy
 from noria.native.gpus.devices import Gpu, GpuUnavailable, choose_gpus, sizes_of
@@ -104,6 +105,7 @@ class LocalJob:
         self, max_workers: int | None, *, logs: Logs = False, allowed: AllowList | None = None
     ) -> None:
         self.allowed = allowed or AllowList()
+        conda_channels = own_channels()
         self._logs = native_publisher(logs)
         cores = total_cores()
         self.workers = min(cores, max_workers or cores)
@@ -118,6 +120,7 @@ class LocalJob:
             reserve_bytes=reserve_without_chain(folder),
             connections=ConnectionPolicy(self.allowed),
             trusts_calls=True,
+            conda_channels=conda_channels,
         )
         try:
             self._machine = Machine(settings, None)

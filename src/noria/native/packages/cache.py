@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 import threading
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
 from noria._core import MachineFailure
+from noria.native.jail.process import remove_folder
 from noria.native.jail.view import SITES_FILE
 from noria.native.packages.tools import POLL_SECONDS, NoWheel, WheelAbsent
 from noria.native.programs import add_programs
@@ -32,7 +35,8 @@ ABSENT_SECONDS: Final = 60
 class WheelCache:
     """The folders of wheels, and the trees that join them. Thread-safe.
 
-    A call *holds* a folder so that it is not removed, and *claims* it in order to make it.
+    A call *holds* a folder so that it is not removed, and *claims* it in order to make it. Conda's archives
+    and environments are kept like wheels.
     """
 
     def __init__(self, folder: Path, bytes_max: int, reserve_bytes: int | None) -> None:
@@ -52,10 +56,14 @@ class WheelCache:
         self._unfinished: deque[Path] = deque(maxlen=PACKAGES_MAX)
         """Wheels whose joint download was lost. They now come singly, so that each attempt keeps some."""
         for leftover in (self._trees, self._staging):
-            shutil.rmtree(leftover, ignore_errors=True)
+            _remove(leftover)
         for each in (folder, self._wheels, self._trees):
             each.mkdir(parents=True, exist_ok=True)
-        self._sizes = {wheel: _size(wheel) for wheel in self._wheels.iterdir()}
+
+    @cached_property
+    def _sizes(self) -> dict[Path, int]:
+        """Counted under the lock when room is first needed, because that takes long for large folders."""
+        return {wheel: _size(wheel) for wheel in self._wheels.iterdir()}
 
     def wheel(self, words: Sequence[str], held: ExitStack) -> Path:
         """Hold the folder of the wheel that these words identify. It may not exist yet."""
@@ -95,7 +103,7 @@ class WheelCache:
                     self._absent.append((wheel, time.monotonic(), str(error)))
             raise
         finally:
-            shutil.rmtree(staging, ignore_errors=True)
+            _remove(staging)
             with self._installation_ended:
                 del self._staged[staging]
                 self._claimed.difference_update(claimed)
@@ -108,14 +116,14 @@ class WheelCache:
 
         def check_space() -> None:
             check()
-            self._make_room(staging, _size(staging), line)
+            self.make_room(staging, _size(staging), line)
 
         return check_space
 
     def add(self, made: Path, wheel: Path, line: str, check: Callable[[], None]) -> None:
         """Turn a subfolder of a scratch folder into `wheel`, at once or not at all."""
         staging = made.parent
-        self._make_room(staging, _size(staging), line)
+        self.make_room(staging, _size(staging), line)
         size = _size(made)
         _sync(made, check)
         with self._installation_ended:
@@ -140,7 +148,7 @@ class WheelCache:
         held.callback(count, -1)
         return folder
 
-    def _make_room(self, staging: Path, size: int, line: str) -> None:
+    def make_room(self, staging: Path, size: int, line: str) -> None:
         """Remove the wheels that have been unused for longest, until `size` bytes in `staging` fit."""
         with self._lock:
             self._staged[staging] = size
@@ -169,14 +177,40 @@ def _key(*words: str) -> str:
     return blake3("\0".join(words).encode()).hex()[:32]
 
 
+def entries_below(root: Path | str, parent: int | None = None) -> Iterator[tuple[int, str, os.stat_result]]:
+    """Yield the folder's descriptor, the name and the status of each entry. Follow no link, and open no file.
+
+    A folder comes before its content. What is removed meanwhile is left out.
+    """
+    with suppress(FileNotFoundError, NotADirectoryError), ExitStack() as stack:
+        folder = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+        stack.callback(os.close, folder)
+        for name in os.listdir(folder):  # noqa: PTH208
+            with suppress(FileNotFoundError):
+                found = os.lstat(name, dir_fd=folder)
+                yield folder, name, found
+                if stat.S_ISDIR(found.st_mode):
+                    yield from entries_below(name, folder)
+
+
+def _remove(folder: Path) -> None:
+    """Remove as much as possible of a folder that a jail may have filled."""
+    try:
+        remove_folder(folder)
+    except OSError:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
 def _sync(root: Path, check: Callable[[], None]) -> None:
     """Flush all files and folders. Otherwise a power loss could leave empty files that count as installed."""
-    for folder, _, files in os.walk(root):
-        for name in files:
-            check()
-            with Path(folder, name).open("rb") as file:
+    for folder, name, found in entries_below(root):
+        check()
+        if stat.S_ISREG(found.st_mode):
+            with os.fdopen(os.open(name, os.O_RDONLY, dir_fd=folder), "rb") as file:
                 sync_descriptor(file.fileno())
-        sync_folder(Path(folder))
+        elif stat.S_ISDIR(found.st_mode):
+            sync_folder(Path(f"/proc/self/fd/{folder}/{name}"))
+    sync_folder(root)
 
 
 def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path) -> None:
@@ -202,10 +236,8 @@ def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path
 def _size(root: Path) -> int:
     """Return the disk space of a folder that may be changing."""
     sizes = {}
-    for folder, folders, files in os.walk(root):
-        for name in (*folders, *files):
-            with suppress(OSError):
-                found = os.lstat(f"{folder}/{name}")
-                # A file that moves must count once.
-                sizes[found.st_ino] = max(4096, found.st_size)
+    with suppress(OSError):
+        for _, _, found in entries_below(root):
+            # A file that moves must count once.
+            sizes[found.st_ino] = max(4096, found.st_size)
     return sum(sizes.values())

@@ -60,7 +60,7 @@ class Packages:
     ) -> None:
         self.folder = folder.absolute()
         self._supplier = supplier
-        self._cache = WheelCache(self.folder, bytes_max, reserve_bytes)
+        self.cache = WheelCache(self.folder, bytes_max, reserve_bytes)
 
     @contextmanager
     def use(
@@ -88,10 +88,10 @@ class Packages:
                 interpreter = describe(python)
                 source = self._supplier or PackageIndex(interpreter)
                 call = _CallInstaller(
-                    self._cache, source, interpreter, held, stop, _checker(stop), on_note, builds or {}
+                    self.cache, source, interpreter, held, stop, checker(stop), on_note, builds or {}
                 )
                 call.gather(requirements)
-                tree = self._cache.tree(call.wheels, sorted(call.sites), python, held)
+                tree = self.cache.tree(call.wheels, sorted(call.sites), python, held)
             except (OSError, ValueError) as error:
                 failure = NodeFault if isinstance(error, OSError) else MachineFailure
                 raise failure(f"the packages cannot be installed: {error}") from error
@@ -104,16 +104,14 @@ class Packages:
         It is neither built nor unpacked. Raises the errors of `use`, and `OSError`.
         """
         _root(line)
-        check = _checker(stop)
+        check = checker(stop)
         index = PackageIndex(describe(Path(sys.executable)))
         with ExitStack() as held:
-            folder = self._cache.wheel(["download", line, *platform, *index.identity], held)
-            with self._cache.claim(folder, check) as (staging, claimed):
+            folder = self.cache.wheel(["download", line, *platform, *index.identity], held)
+            with self.cache.claim(folder, check) as (staging, claimed):
                 if claimed:
-                    [file] = index.download(
-                        [line], staging, self._cache.watch(staging, line, check), platform
-                    )
-                    self._cache.add(file.parent, folder, line, check)
+                    [file] = index.download([line], staging, self.cache.watch(staging, line, check), platform)
+                    self.cache.add(file.parent, folder, line, check)
             os.utime(folder)
             [wheel] = folder.iterdir()
             return wheel.open("rb")
@@ -264,7 +262,7 @@ class _CallInstaller:
         self.on_note(f"installing {self.lines[wheel]} (package {list(self.lines).index(wheel) + 1})")
 
 
-def _checker(stop: threading.Event) -> Callable[[], None]:
+def checker(stop: threading.Event) -> Callable[[], None]:
     """Return a function that raises after `stop` is set, or `SECONDS_MAX` from now."""
     deadline = time.monotonic() + SECONDS_MAX
 
