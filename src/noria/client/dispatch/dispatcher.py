@@ -48,6 +48,8 @@ class CallDispatcher(Generic[F]):
         raise_open_files()
         self._backend = backend
         self.calls = backend.calls
+        self.files = self.calls.files
+        """The executor's files, unless a view has its own."""
         self._views: tuple[ViewCalls, ...] = ()
 
     def for_view(self, backend: ExecutorBackend[F]) -> CallDispatcher[F]:
@@ -92,7 +94,7 @@ class CallDispatcher(Generic[F]):
         """
         self.check_open()
         is_kept = is_seen and self._backend.keeps_files
-        arguments, files = self.calls.files.submitted(fn, args, kwargs, is_kept=is_kept)
+        arguments, files = self.files.submitted(fn, args, kwargs, is_kept=is_kept)
         future = self.submit_with_files(fn, arguments, files)
         return self.calls.errors.watch(future) if is_seen else future
 
@@ -152,7 +154,7 @@ class CallDispatcher(Generic[F]):
         read_items: ReadItems = list if isinstance(items, Iterator) else cache(items)
         plan = self._plan_map(fn, read_items, chunksize)
         known = read_items()
-        files = MapFiles(self.calls.files, fn, kind_of(fn), items if isinstance(items, Iterator) else known)
+        files = MapFiles(self.files, fn, kind_of(fn), items if isinstance(items, Iterator) else known)
 
         submission = self.calls.next_submission()
         is_lazy = isinstance(items, Iterator)

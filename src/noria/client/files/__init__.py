@@ -17,6 +17,7 @@ for lack of one.
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `turns.py` repeats a call whose copy of a file there is outdated.
   `protected.py` limits the place ``.``, and `advice.py` explains a call's errors.
+  `views.py` gives a view further files, and the ``outputs=`` that `declared.py` has checked.
 - Warning: code such as ``if path.exists()`` raises no error for a file that was not sent, and silently
   computes something else. Each call reports what it looks for (`report.py`), `missing.py` looks for that on
   this machine, and `lookups.py` warns.
@@ -28,7 +29,8 @@ Invariants:
 - Private keys are never sent, and neither are unnamed hidden files and links that leave their folder.
 - A unit with a folder holds one call. Grouped calls would see each other's files.
 - Miners choose the names of returned files. These stay inside the output folder and the places of
-  ``writes=``, and cross no unnamed link. They replace files only in those places.
+  ``writes=``, and cross no unnamed link. They replace files only in those places. With ``outputs=``,
+  they stay inside the declared paths, and a returned link leads only to what the miner has had.
 - A call's report leads only to messages and `stamps.py`, except for ``mirror``'s removals and execute bits.
   Observing changes neither its random numbers nor its resume key.
 

@@ -10,9 +10,12 @@ import os
 import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
+from pathlib import Path
 from typing import Final
 
 SCHEME: Final = "hidden://"
+WHOLE_SCHEME: Final = "whole://"
+"""Goes before a path in a view's ``files=`` that travels as an output returns: with all its hidden files."""
 PATTERN: Final = re.compile(r"\.\w[^/]*")
 """A letter must follow the dot, so that no entry covers all hidden files."""
 ZARR_METADATA: Final = (".zarray", ".zattrs", ".zgroup", ".zmetadata")
@@ -21,7 +24,7 @@ ZARR_ENTRY: Final = f"{SCHEME}.z[agm]*"
 
 
 class HiddenNames:
-    """The names of the hidden files that the user has chosen to send.
+    """The names of the hidden files that the user has chosen to send, and the absolute paths that go `whole`.
 
     Raises
     ------
@@ -29,7 +32,8 @@ class HiddenNames:
         If an entry is malformed or too wide.
     """
 
-    def __init__(self, entries: Iterable[str] = ()) -> None:
+    def __init__(self, entries: Iterable[str] = (), whole: Iterable[Path] = ()) -> None:
+        self.whole = frozenset(whole)
         self._patterns = [entry.removeprefix(SCHEME) for entry in entries]
         for pattern in self._patterns:
             if not PATTERN.fullmatch(pattern):
@@ -37,6 +41,10 @@ class HiddenNames:
                     f"files= names {SCHEME + pattern!r}, but {SCHEME} takes only a file's name, with a "
                     f"letter after its dot: write one such as {SCHEME}.zarray or {ZARR_ENTRY}"
                 )
+
+    def extended(self, entries: Iterable[str], whole: Iterable[Path]) -> HiddenNames:
+        """Return these names with further ones."""
+        return HiddenNames([*self._patterns, *entries], self.whole.union(whole))
 
     def admits(self, path: str) -> bool:
         """Return whether a hidden path is sent. Folders, such as ``.git``, and links never are."""

@@ -11,6 +11,7 @@ import os
 import re
 import sys
 from contextlib import suppress
+from copy import copy
 from pathlib import Path
 from typing import Final
 
@@ -50,6 +51,13 @@ class OutsideNames:
         self._spellings: frozenset[Path] = frozenset()
         self._tops: frozenset[str] = frozenset()
         self._links: dict[str, str] = {}
+
+    def copy(self) -> OutsideNames:
+        """Return names that can grow apart from these."""
+        other = copy(self)
+        other.named = set(self.named)
+        other._linked = list(self._linked)
+        return other
 
     def add(self, text: str) -> str:
         """Return the relative name of an option's path, or raise `ValueError` with the rest of a sentence."""

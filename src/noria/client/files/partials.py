@@ -6,9 +6,12 @@ import fnmatch
 import hashlib
 import os
 import re
+import shutil
+import stat
 import time
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 from noria.primitives.system.identity import UNKNOWN, this_machine
@@ -28,7 +31,16 @@ def remove_abandoned(folder: int) -> None:
     for name in fnmatch.filter(os.listdir(folder), ".noria-*.partial"):
         with suppress(OSError):
             if time.time() - os.lstat(name, dir_fd=folder).st_mtime > ABANDONED_SECONDS or _is_orphan(name):
-                os.unlink(name, dir_fd=folder)
+                remove_partial(name, folder)
+
+
+def remove_partial(path: str | Path, folder: int | None = None) -> None:
+    """Remove a file, link or folder with a `partial_name`, as far as possible. `path` starts in `folder`."""
+    with suppress(OSError):
+        if stat.S_ISDIR(os.lstat(path, dir_fd=folder).st_mode):
+            shutil.rmtree(path, ignore_errors=True, dir_fd=folder)
+        else:
+            os.unlink(path, dir_fd=folder)
 
 
 def _is_orphan(name: str) -> bool:

@@ -127,7 +127,7 @@ class BatchRunner:
 
     def _submit(self, sent: list[tuple[bytes, Task]], sizer: ChunkSizer, lot: SeatLot) -> Any:
         """Queue tasks as one unit, or raise `NeedsOwnUnit` if they need a folder."""
-        files = self._dispatcher.calls.files
+        files = self._dispatcher.files
         first = sent[0][1]
         kinds = [kind_of(task[0]) for _, task in sent]
         if len(sent) > 1 and any(map(files.has_folder, kinds)):

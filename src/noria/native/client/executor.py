@@ -505,6 +505,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         miners: Sequence[Address | str] | None = None,
         labels: Iterable[str] | None = None,
         conda: CondaOption | None = None,
+        files: Iterable[AnyPath] | None = None,
+        outputs: Iterable[AnyPath] | None = None,
         **refused: object,
     ) -> Self:
         """Return a view: an executor with the same job and budget, whose calls have other options.
@@ -513,6 +515,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         removes the checkpoint, the signal, the destinations or `conda`. The view's `shutdown`, and so its
         ``with`` block, ends only its own calls. `miners` chooses among the executor's machines, and `labels`
         adds to its labels. A resume folder tells results apart by these two, as it does by `env`.
+
+        `files` adds to the executor's files. `outputs` names the paths that a call must make, such as
+        ``["fit.py", "plots/"]``. Only they return, whole and in place. See `docs/guide/files.md`.
 
         Raises
         ------
@@ -532,7 +537,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             "signal": signal,
             "connect": None if connect is None else user_entries(connect),
         }
-        refuse_in_view(self._backend.kind, refused, [*given, "env", "secrets", "miners", "labels", "conda"])
+        others = "env", "secrets", "miners", "labels", "conda", "files", "outputs"
+        refuse_in_view(self._backend.kind, refused, [*given, *others])
         changes = {name: value for name, value in given.items() if value is not None}
         if gpus == 0:
             changes = {"gpu_memory": None, "gpu_price": None} | changes
@@ -551,7 +557,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         options = view._conda.applied_to(replace(self._backend.native.options, **changes))
         view._backend = self._backend.with_options(options, env, secrets)
         view._backend.native.wish = wish
+        view._backend.use_files(files, outputs)
         view._dispatcher = self._dispatcher.for_view(view._backend)
+        view._dispatcher.files = view._backend.native.files
         return view
 
     def shutdown(
@@ -660,7 +668,7 @@ def _job_thread(
     settings: JobThreadSettings, files: ExecutorFiles, patience: float | None, connect: tuple[str, ...]
 ) -> NativeJobThread:
     if not files.saves_files:
-        return NativeJobThread(settings, queue_seconds=patience, connect=connect)
+        return NativeJobThread(settings, lambda: files.room.is_full, queue_seconds=patience, connect=connect)
     spools = PrivateFolder()
     job = NativeJobThread(settings, lambda: files.room.is_full, spools.path, patience, connect=connect)
     # `NoAgreement` keeps files in there.

@@ -11,6 +11,7 @@ from noria.primitives.releases import release_of
 
 FIRST_RELEASE: Final = (0, 8)
 LACKS_MIRROR: Final = "runs Noria 0.7, which lacks mirror: ask its owner to update, or remove that option"
+LACKS_OUTPUTS: Final = "runs Noria 0.7, which lacks outputs: ask its owner to update"
 
 
 def mirrored_folder(current: Path) -> str:

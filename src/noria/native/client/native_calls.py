@@ -140,6 +140,8 @@ class NativeCalls:
             return "checkpoint"
         if self.limits.keep_on_failure:
             return "keep_on_failure"
+        if self.limits.outputs:
+            return "outputs"
         if self.limits.signal:
             return "signal"
         return "retries" if self.options.retries else ""

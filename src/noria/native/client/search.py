@@ -95,6 +95,8 @@ def upgrade_advice(call: Call, refusal: str) -> list[str]:
     remedy = "ask its owner to update Noria"
     if "unknown field `keep_on_failure`" in refusal:
         return [f"It is too old for keep_on_failure: {remedy}, or remove that option"]
+    if "unknown field `outputs`" in refusal:
+        return [f"It is too old for outputs: {remedy}"]
     if call.command_packages and "has no command" in refusal and "--packages" not in refusal:
         return [f"It is too old to give packages to a command: {remedy}"]
     return []

@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 from noria.bindings.access import ChainAccessError
 from noria.native.calls import Call
-from noria.native.client.mirror import LACKS_MIRROR
+from noria.native.client.mirror import LACKS_MIRROR, LACKS_OUTPUTS
 from noria.native.conda.locks import NEED_PREFIX, conda_need
 from noria.native.programs import HOW_TO_ADD
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
@@ -53,7 +53,7 @@ def needs_of(call: Call) -> list[str]:
     program = first_question(call)
     # A relative path names one of the call's own files.
     needs = [program] if program and ("/" not in program or program.startswith("/")) else []
-    return [*needs, MIRROR] if call.folder else needs
+    return [*needs, MIRROR] if call.folder or call.outputs else needs
 
 
 def software_lack(software: Software, call: Call) -> str:
@@ -65,7 +65,7 @@ def software_lack(software: Software, call: Call) -> str:
         if software.get(need, True):
             continue
         if need == MIRROR:
-            return LACKS_MIRROR
+            return LACKS_OUTPUTS if call.outputs else LACKS_MIRROR
         return _conda_lack(need) if call.conda else f"lacks the command {need!r} ({HOW_TO_ADD})"
     return ""
 

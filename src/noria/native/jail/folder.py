@@ -16,12 +16,13 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice, pairwise
 
-COPIES_MODULE = "noria_copies"
-"""The name of `copies` in a jail. The runner inherits it, so it must hide no module of a call."""
+COPIES_MODULE, DECLARED_MODULE = "noria_copies", "noria_declared"
+"""The names of two modules in a jail. The runner inherits them, so they must hide no module of a call."""
 if __package__:
-    from noria.native.jail import copies
+    from noria.native.jail import copies, declared
 else:
     copies = importlib.import_module(COPIES_MODULE)
+    declared = importlib.import_module(DECLARED_MODULE)
 
 WORK, FILES = "/job", "/noria/files"
 TOP = "/noria/top"
@@ -40,6 +41,8 @@ _PACKED_BYTES_MAX = 4600
 """So many fit into `worker.GONE_BYTES_MAX` as Base64."""
 LINKS_LOST = "links to folders or to nothing do not return, so make them yourself"
 _LINKS_SHOWN_MAX = 4
+_SCRATCH = re.compile(r"(\A|/)(\.|__pycache__/)")
+"""Finds the new files that nobody takes for results."""
 _ROUNDING_NS = 2 * 10**9
 """A program may round the present time so far before it gives that to a file, as zip does."""
 
@@ -89,6 +92,7 @@ class WorkingFolder:
         self._layout = MountLayout(self.path.removeprefix(self.top).split("/")[1:])
         self._plan = b""
         self._has_details = False
+        self._has_outputs = False
         self._files: dict[str, tuple[str, copies.Placement]] = {}
         """The name and the placement of each sent file, by its absolute path."""
         self._folders: dict[str, int | None] = {}
@@ -144,6 +148,46 @@ class WorkingFolder:
         self._links = []
         return paths
 
+    def make_parents(self, outputs: Sequence[str]) -> None:
+        """Create the folders above a call's outputs. If a sent file is in the way, the call will say so."""
+        for parent in {output.removesuffix("/").rpartition("/")[0] for output in outputs}:
+            with suppress(OSError, RecursionError):
+                os.makedirs(f"{self.path}/{parent}", exist_ok=True)
+
+    def outputs(
+        self, outputs: Sequence[str], lost: list[str], checkpoint: str | None
+    ) -> tuple[dict[str, str], str]:
+        """Act like `new_files`, but return the declared paths, or else the reason why they cannot return."""
+        wanted = frozenset([*outputs, *([checkpoint, f"{checkpoint}/"] if checkpoint else ())])
+        new = [self._layout.name_of(place) for place in islice(self._new_places([]), FILES_MAX)]
+        self._links = []
+        self._mode_notes = []
+        others = (name for name in new if name[-1] != "/" and not declared.is_declared(name, wanted))
+        if extra := min((name for name in others if not _SCRATCH.search(LEVEL.sub("", name))), default=""):
+            lost.append(f"files such as {extra[-150:]!r} are discarded, because outputs does not name them")
+        if old := next((name for name in outputs if self._path_of(name) in self.given.intact), ""):
+            return {}, f"it has not made its output {old[:100]!r}, but has left the sent file as it was"
+        try:
+            found = declared.FoundOutputs(self.path, outputs, self._is_as_sent, FILES_MAX)
+        except declared.UnfitOutput as error:
+            return {}, str(error)
+        # The call may have taken any fixed name.
+        paths = found.paths | {declared.LISTING: f"{self.top}/.noria-{os.urandom(16).hex()}"}
+        with open(paths[declared.LISTING], "xb") as file:
+            file.write(found.listing())
+        if os.path.isfile(appendix := self._path_of(declared.APPENDIX)):
+            paths[declared.APPENDIX] = appendix
+        self._columns = self._columns_of([paths[name] for name in sorted(paths) if name[-1] != "/"])
+        self._has_outputs = True
+        return paths, ""
+
+    def _is_as_sent(self, name: str) -> bool:
+        """Return whether a name is an unedited sent file, or a folder that the client has listed itself."""
+        path = self._path_of(name)
+        if name.startswith(".noria") or os.path.islink(path):
+            return False
+        return self._folders.get(f"{name}/") is not None or self.given.is_unedited(path, os.lstat(path))
+
     def notes(self) -> list[str]:
         """Return what the call has removed, and the modes and times that `new_files` has found.
 
@@ -152,7 +196,7 @@ class WorkingFolder:
         files = (name for path, (name, _) in self._files.items() if self._is_removed(path))
         notes = [copies.REMOVED + name for name in files]
         # A client that sends neither details nor a folder would take a removed folder for a file.
-        if self._has_details or self._is_mirror:
+        if self._has_details or self._is_mirror or self._has_outputs:
             folders = (name for name in self._folders if not os.path.isdir(self._path_of(name)))
             notes += [copies.REMOVED + name for name in folders]
             notes += [copies.ORDINARY, *self._mode_notes]
@@ -160,6 +204,7 @@ class WorkingFolder:
         columns = sorted(self._columns, key=len)
         self._mode_notes = []
         self._columns = []
+        self._has_outputs = False
         # The longest columns give way first. A bare letter says that its column did not fit.
         for index in reversed(range(len(columns))):
             if len(zlib.compress(os.fsencode("\0".join(notes + columns)))) > _PACKED_BYTES_MAX:

@@ -27,7 +27,7 @@ CHANGED: Final = (
 class SentFiles:
     """The files of a jail's present call. Only jails of the same `owner` share those that a call can reach.
 
-    All calls of a jail have the same `Call.folder` and `Call.checkpoint`, so equal files have equal plans.
+    All calls of a jail have the same `Call.folder` and `Call.checkpoint`.
     """
 
     def __init__(self, jail: Jail, owner: Hashable, storage: Storage, watches: WriteWatches) -> None:
@@ -38,6 +38,7 @@ class SentFiles:
         self._storage = storage
         self._folder = EMPTY_FOLDER
         self._circles: Circles = {}
+        self._has_real_bits = False
 
     def lay_out(self, source: FolderSource | None, call: Call, check_stop: Callable[[], None]) -> None:
         """Replace the last call's files. `check_stop` is called often, and may raise.
@@ -59,7 +60,7 @@ class SentFiles:
         folder = EMPTY_FOLDER if source is None else source.folder
         if folder.size > storage.bytes_max:
             raise MachineFailure("the call's files exceed the miner's space: raise --native-storage")
-        if folder == self._folder:
+        if folder == self._folder and call.has_real_bits == self._has_real_bits:
             return
         self._check_paths(folder, call)
         source = source or FolderSource(folder, {})
@@ -77,6 +78,7 @@ class SentFiles:
         self.plan = plan
         self._folder = folder
         self._circles = circles
+        self._has_real_bits = call.has_real_bits
 
     def damage(self) -> str:
         """Once no process of a call runs, say which linked file has changed; nothing if none has.

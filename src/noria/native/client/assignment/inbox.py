@@ -38,7 +38,7 @@ misses an answer would wait a whole one for the next poll."""
 class NativeInbox:
     """The polls of one miner, and its results until they are acknowledged. A `ResultPoller` drives it.
 
-    Without a `spool_folder`, only the files of failed calls and the appendices of results arrive.
+    Without a `spool_folder`, only outputs, the files of failed calls and the appendices of results arrive.
 
     Attributes
     ----------
@@ -254,7 +254,7 @@ class NativeInbox:
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         HOLDERS.note(self._assignment.claimant.miner, folder)
         files = None
-        if self._spool_folder is None and not is_salvage(folder, unit.call):
+        if self._spool_folder is None and not (unit.call.outputs or is_salvage(folder, unit.call)):
             folder = appendix_of(folder)
         if self._spool_folder is not None or folder.entries:
             attempt.spool = (self._spool_folder or process_folder()) / secrets.token_hex(16)

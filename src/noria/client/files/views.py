@@ -1,0 +1,120 @@
+"""The files of a view with the options ``files`` and ``outputs``. It shares all else with its executor."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Hashable, Iterable, Mapping
+from copy import copy
+from dataclasses import dataclass
+from itertools import filterfalse
+from pathlib import Path
+from typing import Any
+
+from noria.client.files.declared import DeclaredOutputs
+from noria.client.files.delivery.outputs import OutputWriter
+from noria.client.files.executor_files import LISTED_MAX, AnyPath, ExecutorFiles, listed_name
+from noria.client.files.hidden import WHOLE_SCHEME, is_hidden_entry, unsent_line
+from noria.client.files.hub.cache import is_model
+from noria.client.files.output import say
+from noria.client.files.places import WRITABLE, paths_of, with_folders
+from noria.client.files.snapshot import Mounts, Snapshot, hash_trees
+from noria.client.files.trees import Tree
+from noria.client.files.unit_files import UnitFiles
+from noria.primitives.errors import InvalidOption
+
+
+@dataclass(frozen=True, slots=True)
+class ExpectedOutputs:
+    """What one call must return, what writes that, and the trees that the call was `sent`."""
+
+    declared: DeclaredOutputs
+    writer: OutputWriter
+    sent: Mounts
+
+    def sent_names(self) -> Container[str]:
+        """Return the sent files and folders. A folder that only leads to a sent path is not among them."""
+        return {(top + name).strip("/") for top, tree in self.sent.items() for name in tree.details}
+
+    def newest_ns(self) -> int:
+        """Return the latest time of a sent file or folder."""
+        return max((row[0] for tree in self.sent.values() for row in tree.details.values()), default=0)
+
+
+class ViewFiles(ExecutorFiles):
+    """Adds `files` to those of an executor or another view. `outputs` replaces its list, unless it is None.
+
+    Raises
+    ------
+    TypeError, ValueError
+        If an option is invalid.
+    """
+
+    def __init__(
+        self, parent: ExecutorFiles, files: Iterable[AnyPath] | None, outputs: Iterable[AnyPath] | None
+    ) -> None:
+        vars(self).update(vars(parent))
+        if outputs is not None:
+            declared = DeclaredOutputs(outputs, self._base)
+            self.declared = declared if declared.names else None
+        if files is not None:
+            self._add(files)
+        self._folders = {str(path) for name, path in self._located().items() if name.endswith("/")}
+        self._has_folder |= files is not None or self.declared is not None
+
+    def _located(self) -> Mapping[str, Path]:
+        return self.declared.locate() if self.declared else {}
+
+    def _add(self, files: Iterable[AnyPath]) -> None:
+        if isinstance(files, str | bytes) or not isinstance(files, Iterable):
+            raise TypeError(f'files must be a list of paths, such as ["data"], not {files!r:.80}')
+        names = list(files)
+        if model := next(filter(is_model, names), None):
+            raise InvalidOption("files", f"names the model {model!r}: give it to the executor, not to a view")
+        if self._is_fixed:
+            raise InvalidOption("files", "cannot add to the folder of use_folder(): put the files in there")
+        # The links that this view's calls need, and the user's consent to them, concern no other call.
+        self.outside = self.outside.copy()
+        self._path_names = copy(self._path_names)
+        self._path_names.outside = self.outside
+        whole = [name for name in names if isinstance(name, str) and name.startswith(WHOLE_SCHEME)]
+        plain = [name for name in filterfalse(is_hidden_entry, names) if name not in set(whole)]
+        wholes = [listed_name(name.removeprefix(WHOLE_SCHEME), self.outside) for name in whole]
+        paths = [listed_name(name, self.outside) for name in plain]
+        self._names = list(dict.fromkeys([*self._names, *paths, *wholes]))
+        patterns = map(str, filter(is_hidden_entry, names))
+        self._hidden = self._hidden.extended(patterns, (self._base / name for name in wholes))
+
+    def _is_result_folder(self, path: Path) -> bool:
+        return super()._is_result_folder(path) or self._is_unsent(str(path.parent.resolve() / path.name))
+
+    def _is_unsent(self, real: str) -> bool:
+        # Otherwise the files of an earlier run would return among the new ones.
+        return real in self._folders
+
+    def read(self, trees: Iterable[Tree]) -> None:
+        """Hash the trees. A workflow has thousands of views, so only the first paths get a line."""
+        trees = list(trees)
+        if len(self._listed) < LISTED_MAX:
+            super().read(trees)
+            return
+        hash_trees(trees, self.on_reading)
+        new = [tree for tree in trees if tree.hidden and tree.path.absolute() not in self._listed]
+        self._listed.update(tree.path.absolute() for tree in new)
+        if new:
+            say(unsent_line(sorted(name for tree in new for name in tree.hidden)))
+
+    def unit(
+        self, kind: Hashable, snapshot: Snapshot, mounts: Mounts, calls: int = 1, **options: Any
+    ) -> UnitFiles:
+        """Act like `ExecutorFiles.unit`. With outputs, nothing goes to ``writes=`` or ``output=``."""
+        if self.declared is None:
+            return super().unit(kind, snapshot, mounts, calls, **options)
+        alone = copy(self)
+        alone.line = alone.writer = None
+        unit = ExecutorFiles.unit(alone, kind, snapshot, mounts, calls, **options)
+        unit.outputs = ExpectedOutputs(self.declared, self.output_writer, {**snapshot.shared, **mounts})
+        unit.deliver = unit.deliver or self._unsaved.discard
+        assert unit.source is not None
+        names = (name.removesuffix("/") for name in self.declared.names)
+        if edited := paths_of(unit.source.folder).intersection(names):
+            unit.source = with_folders(unit.source, frozenset(f"{WRITABLE}/{name}" for name in edited))
+        return unit
