@@ -175,6 +175,8 @@ class NodeConfig:
         How many submitted scripts may run at once. A miner with agents runs none.
     native_connect, native_proxy
         The destinations that jails may reach, with any pins, and the URL of an HTTP proxy; or ``none``.
+    native_conda
+        The channels from which calls may bring conda packages, as ``conda-forge,NAME=URL``; or ``none``.
     native_gpus, native_gpu_price
         The GPUs for native calls (``all``, ``0,1`` or ``none``), and the price of one as a number of cores.
     agents, agents_host
@@ -295,6 +297,7 @@ class NodeConfig:
     native_proxy: str | None = field(default=None, repr=False)
     read_mb_per_second: int | None = None
     install_runtimes: bool | None = None
+    native_conda: str | None = field(default=None, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -422,6 +425,10 @@ class NodeConfig:
             from noria.node.services.connection_settings import connection_policy
 
             connection_policy(self.native_connect, self.native_proxy)
+        if self.native_conda:
+            from noria.node.services.conda_settings import conda_channels
+
+            conda_channels(self.native_conda)
 
     def share(self) -> MachineShare:
         """Return the part of this machine that jobs get, or raise `BadArgument`."""

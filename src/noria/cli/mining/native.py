@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from noria.cli.mining.conda import CondaOption, conda_option, warn_of_conda
 from noria.cli.mining.connections import ConnectOption, ProxyOption, policy_option, warn_of_connections
 from noria.cli.network.output import printer
 from noria.cli.shared.node_access import address_option
@@ -83,6 +84,7 @@ class NativeOptions:
     ] = None
     native_connect: ConnectOption = None
     native_proxy: ProxyOption = None
+    native_conda: CondaOption = None
     gpus: Annotated[
         str | None,
         _option(metavar="all|0,1|none", help="Let calls use these GPUs (experimental).", show_default="none"),
@@ -129,6 +131,7 @@ class NativeOptions:
             "native_storage_mb": self.native_storage and self.native_storage >> 20,
             "native_connect": list(self.native_connect or ()),
             "native_proxy": self.native_proxy,
+            "native_conda": self.native_conda,
             "native_scripts": self.native_scripts or 0,
             "native_gpus": self.gpus,
             "native_gpu_price": self.gpu_price,
@@ -140,6 +143,8 @@ class NativeOptions:
                 raise BadArgument("--gpus and --gpu-price need --native: add it")
             if self.native_connect or self.native_proxy:
                 raise BadArgument("--native-connect and --native-proxy need --native: add it")
+            if self.native_conda is not None:
+                raise BadArgument("--native-conda needs --native: add it")
             if self.native_scripts:
                 raise BadArgument("--native-scripts needs --native: add it")
             if self.native_pythons or any(given.values()):
@@ -155,6 +160,8 @@ class NativeOptions:
 
         policy = policy_option(settings.get("native_connect"), settings.get("native_proxy"))
         fleet = fleet or {}
+        conda = settings.get("native_conda") if self.native_conda is None else self.native_conda
+        channels = conda_option(conda, has_agents=fleet.get("agents") is not None)
         if fleet.get("agents_only") and self.gpus not in (None, "none"):
             raise BadArgument("--agents-only leaves this machine's GPUs unused: give --gpus to `noria agent`")
         if settings.get("native_scripts") and fleet.get("agents") is not None:
@@ -179,6 +186,7 @@ class NativeOptions:
             settings["native_pythons"] = pythons
         warn(WARNING)
         warn_of_connections(policy)
+        warn_of_conda(channels)
         if settings.get("native_scripts"):
             warn(SCRIPTS_WARNING)
         if gpus:

@@ -205,6 +205,7 @@ class Host:
             "cores": totals.cores,
             "memoryBytes": totals.memory_bytes,
             "pythons": totals.pythons,
+            "condaChannels": sorted(self._settings.conda_channels),
             "running": len(calls),
             "orphans": sum(not running.orders for running in calls) + len(self._orderless_drivers()),
             "reservedCores": self.load,

@@ -9,7 +9,10 @@ from noria.node.config_file import changes_to, read_settings, write_settings
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 from noria.node.errors import InvalidConfiguration
 
-_FETCHING: Final = ("oracle_hosts", "oracle_roots", "oracle_proxy", "native_connect", "native_proxy")
+_FETCHING: Final = (
+    *("oracle_hosts", "oracle_roots", "oracle_proxy"),
+    *("native_connect", "native_proxy", "native_conda"),
+)
 
 
 def change_settings(network: Network, settings: Mapping[str, Any]) -> list[NodeEntry]:

@@ -21,12 +21,14 @@ from noria.market.miner.grants import Grants
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.conda.channels import has_rattler
 from noria.native.gpus.discovery import find_gpus
 from noria.native.machine import JailUnavailable, Machine, MachineSettings
 from noria.native.miner.host import Host
 from noria.native.miner.kept import KeptResults
 from noria.native.miner.places import MachineCluster
 from noria.native.packages import Packages
+from noria.node.services.conda_settings import NO_RATTLER, conda_channels
 from noria.node.services.connection_settings import connection_policy
 from noria.node.services.scripts import start_scripts
 from noria.primitives.addresses import parse_address
@@ -90,6 +92,7 @@ async def _start(
         gpus=await asyncio.to_thread(find_gpus, config.native_gpus),
         gpu_cores=config.native_gpu_price or GPU_CORES,
         connections=replace(policy, own_addresses=partial(_own_addresses, node)),
+        conda_channels=conda_channels(config.native_conda),
     )
     packages = await asyncio.to_thread(Packages, folder / "packages", package_bytes)
     machine: Machine | MachineCluster
@@ -108,6 +111,9 @@ async def _start(
     if local is not None and (problem := local.view.python_problem()):
         node.native_problem = "; ".join(filter(None, [node.native_problem, problem]))
         _log.warning("python_unavailable", reason=problem)
+    if local is not None and settings.conda_channels and not has_rattler():
+        node.native_problem = "; ".join(filter(None, [node.native_problem, NO_RATTLER]))
+        _log.error("conda_unavailable", reason=NO_RATTLER)
     uploads = await asyncio.to_thread(
         UploadStore,
         folder,
