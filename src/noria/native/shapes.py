@@ -27,7 +27,7 @@ def shape_of(call: Call) -> Shape:
 
 def spare_seconds(call: Call) -> int:
     """Return the time that a machine must have left beyond a call's limit."""
-    return TRANSFER_SECONDS + (INSTALL_SECONDS if call.packages else 0)
+    return TRANSFER_SECONDS + (INSTALL_SECONDS if call.packages or call.conda else 0)
 
 
 def stay_seconds(call: Call) -> int:

@@ -78,7 +78,7 @@ def test_the_miner_downloads_for_the_agent_s_platform_and_only_once(tmp_path, pu
     ids=lambda _: "",
 )
 async def test_no_option_path_or_url_reaches_pip(data):
-    served = downloads.WheelDownloads(None, None)
+    served = downloads.PackageDownloads(None, None)
     assert "downloads no wheel" in (await served.ask(data)).problem
     with pytest.raises(BadReport):
         await served.read(0)
@@ -94,13 +94,13 @@ async def test_an_attempt_s_wheels_are_capped_and_the_index_stays_secret(tmp_pat
     monkeypatch.setattr(downloads, "WHEEL_BYTES_MAX", 9)
     monkeypatch.setattr(downloads, "PACKAGES_MAX", 3)
     packages = SimpleNamespace(download=download)
-    with ThreadPoolExecutor(1) as threads, closing(downloads.WheelDownloads(packages, threads)) as served:
+    with ThreadPoolExecutor(1) as threads, closing(downloads.PackageDownloads(packages, threads)) as served:
         assert (await served.ask(query(line="absent"))).problem == "401 for the index"
         assert [(await served.ask(query())).size for _ in range(4)] == [5] * 4
         assert await served.read(3) == b"45"
-        with pytest.raises(MachineFailure, match="wheels exceed"):
+        with pytest.raises(MachineFailure, match="packages exceed"):
             await served.ask(query(line="third"))
-        with pytest.raises(BadReport, match="more than 3 wheels"):
+        with pytest.raises(BadReport, match="more than 3 packages"):
             await served.ask(query(line="fourth"))
 
 
@@ -108,4 +108,4 @@ async def test_a_call_without_packages_gets_no_wheel(world, publish):  # noqa: F
     await world.add_agent(SimpleNamespace(run=lambda task: task.get(QUERY + query(), 0)))
     world.start()
     await until(lambda: world.cluster.fleet.snapshot().dropped)
-    assert "asked for a wheel" in world.cluster.fleet.snapshot().dropped[0].reason
+    assert "asked for a package" in world.cluster.fleet.snapshot().dropped[0].reason

@@ -74,7 +74,7 @@ def greeter(line):
 
 
 class World:
-    def __init__(self, made, stack, local, allowed):
+    def __init__(self, made, stack, local, allowed, channels):
         self.cluster = made
         self.folder = made.folder
         self._stack = stack
@@ -82,7 +82,7 @@ class World:
         packages = Packages(self.folder / "wheels", GIB)
         roster = MachineRoster(self.folder / "roster", {})
         self.machine = FleetMachine(
-            made.fleet, ResultProvenance(made.tickets), local, roster, packages, GIB, allowed
+            made.fleet, ResultProvenance(made.tickets), local, roster, packages, GIB, allowed, channels
         )
 
     async def add_agent(self, runner=None, devices=(), **fields):
@@ -124,9 +124,9 @@ async def returned(run):
 
 
 @asynccontextmanager
-async def a_world(folder, own=None, local=None, allowed=None):
+async def a_world(folder, own=None, local=None, allowed=None, channels=None):
     async with cluster(folder, own) as made, AsyncExitStack() as stack:
-        world = World(made, stack, local, allowed)
+        world = World(made, stack, local, allowed, channels)
         stack.callback(world.machine.close)
         stack.push_async_callback(stop_tasks, [asyncio.create_task(world.machine.watch())])
         yield world

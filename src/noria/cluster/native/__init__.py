@@ -1,8 +1,8 @@
 """Native calls as a kind of work for a fleet. See `docs/operate/clusters.md`.
 
 A miner must say which calls it takes before any agent is connected, and compute nodes often reach no package
-index. The miner therefore keeps a *roster* of the machines that it can expect, and downloads wheels for its
-agents.
+index. The miner therefore keeps a *roster* of the machines that it can expect, and downloads wheels and
+conda archives for its agents.
 
 On the miner:
 
@@ -14,7 +14,7 @@ On the miner:
 On the agent:
 
 - `lending.py` starts the jails, and `runner.NativeRunner` runs the ordered calls in them.
-- `supplier.MinerSupplier` fetches wheels from the miner, in the jails' threads.
+- `supplier.MinerSupplier` fetches packages from the miner, in the jails' threads.
 
 `messages.py` and `outcomes.py` define and check what passes between the two. All attempts at a call settle
 one `work.FleetRun`, so the requester pays at most once.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -14,13 +14,15 @@ import structlog
 
 from noria._core import MachineFailure
 from noria.cluster.miner.service import Fleet
-from noria.cluster.native.downloads import WheelDownloads
+from noria.cluster.native.downloads import PackageDownloads
 from noria.cluster.native.offers import need_of, place_of
 from noria.cluster.native.roster import MachineRoster
 from noria.cluster.native.work import CallWork, FleetRun
 from noria.cluster.origins import ResultProvenance
 from noria.cluster.tickets import TicketsUnavailable
 from noria.native.calls import FOLDER_BYTES_MAX, OUTPUT_BYTES_MAX, Call
+from noria.native.conda import archives
+from noria.native.conda.locks import CondaArchive
 from noria.native.connections.destinations import AllowList
 from noria.native.machine import Machine
 from noria.native.miner.places import MachineCluster, MachineProfile, not_allowed, unfit_reason
@@ -46,11 +48,13 @@ class FleetMachine(MachineCluster):
     local
         The miner's own jail, if it has one. Its creator closes it.
     packages
-        Keeps the wheels for the agents.
+        Keeps the wheels and the conda archives for the agents.
     storage_bytes
         The limit for the new files of one call.
     allowed
         The miner's list, if it has one. It must cover a call's destinations, and so must the machine's.
+    channels
+        The conda channels that the miner's owner allows, for all its machines.
     """
 
     def __init__(
@@ -62,6 +66,7 @@ class FleetMachine(MachineCluster):
         packages: Packages,
         storage_bytes: int,
         allowed: AllowList | None = None,
+        channels: Mapping[str, str] | None = None,
     ) -> None:
         self._fleet = fleet
         self._origins = origins
@@ -70,14 +75,16 @@ class FleetMachine(MachineCluster):
         self._allowed = allowed or AllowList()
         self._put_bytes_max = min(storage_bytes, FOLDER_BYTES_MAX) + OUTPUT_BYTES_MAX
         self._threads = ThreadPoolExecutor(DOWNLOAD_THREADS, "noria-wheels")
-        self._new_downloads = partial(WheelDownloads, packages, self._threads)
+        self._channels = channels or {}
+        open_archive = partial(archives.open_archive, packages.cache, self._channels)
+        self._new_downloads = partial(PackageDownloads, packages, self._threads, open_archive)
         self._fitted_at: dict[CallWork, float] = {}
         """For each unfinished call, when it last ran or fitted a machine that is there or expected."""
 
     def places(self) -> list[MachineProfile]:
         """Return the machines that are there or can come."""
         candidates = self._roster.candidates(self._fleet.snapshot())
-        return [place_of(each.offer, each.seconds, each.count) for each in candidates]
+        return [place_of(each.offer, each.seconds, each.count, self._channels) for each in candidates]
 
     def start(
         self,
@@ -91,11 +98,12 @@ class FleetMachine(MachineCluster):
         is_wanted: Callable[[], bool],
     ) -> FleetRun:
         """Queue a call, and return at once."""
-        # The host accepts a call with a kept result whatever its list, and that result can go meanwhile.
+        # The host accepts a call with a kept result whatever its lists, and that result can go meanwhile.
         if missing := self._allowed.missing(call.connect):
-            refused = FleetRun()
-            refused.settle(MachineFailure(f"this miner {not_allowed(missing)}"))
-            return refused
+            return _refused(f"this miner {not_allowed(missing)}")
+        # An agent that has the lock already would not ask for its archives.
+        if channels := {CondaArchive.of(line).channel for line in call.conda} - self._channels.keys():
+            return _refused(archives.not_allowed(min(channels)))
         offers = [each.offer for each in self._roster.candidates(self._fleet.snapshot())]
         work = CallWork(
             owner=owner,
@@ -109,7 +117,7 @@ class FleetMachine(MachineCluster):
             need=need_of(call, offers),
             put_bytes_max=self._put_bytes_max,
             local=self.local,
-            new_downloads=self._new_downloads,
+            new_downloads=partial(self._new_downloads, call.conda),
         )
         work.run.withdraw = self._fleet.submit(work, work.finish)
         self._fitted_at[work] = time.monotonic()
@@ -162,3 +170,9 @@ class FleetMachine(MachineCluster):
                 reason = unfit_reason(self.places(), work.call) or "has no machine that fits the call"
                 run.problem = f"this miner {reason}"
                 run.withdraw()
+
+
+def _refused(reason: str) -> FleetRun:
+    run = FleetRun()
+    run.settle(MachineFailure(reason))
+    return run

@@ -15,12 +15,14 @@ NATIVE: Final = "native"
 INLINE_BYTES_MAX: Final = 96 << 10
 """A payload or an output up to this size needs no request of its own."""
 WHEEL_BYTES_MAX: Final = 16 << 30
-"""For all wheels of one attempt."""
+"""For all wheels and conda archives of one attempt."""
 PAYLOAD: Final = b"payload"
 WHEEL: Final = b"wheel"
-"""Names the wheel that the lease has asked for last."""
+"""Names the wheel or the conda archive that the lease has asked for last."""
 QUERY: Final = b"which wheel?"
 """Precedes a `WheelQuery` in a name."""
+ARCHIVE_QUERY: Final = b"which archive?"
+"""Precedes a line of the call's conda lock in a name."""
 
 Size: TypeAlias = Annotated[int, Meta(ge=0, le=2**53)]
 PlatformTag: TypeAlias = Annotated[str, Meta(pattern=r"\A(many|musl)?linux[a-z0-9_]{1,30}\Z")]
@@ -87,3 +89,9 @@ class WheelAnswer(_NativeLeaseMessage, frozen=True):
     file: Annotated[str, Meta(pattern=r"\A([A-Za-z0-9][A-Za-z0-9_.+!-]{0,250}\.whl)?\Z")] = ""
     size: Annotated[int, Meta(ge=0, le=WHEEL_BYTES_MAX)] = 0
     problem: str = ""
+
+
+class ArchiveAnswer(_NativeLeaseMessage, frozen=True):
+    """The size of a conda archive. Without one, the agent must ask again."""
+
+    size: Annotated[int, Meta(ge=0, le=WHEEL_BYTES_MAX)] | None = None

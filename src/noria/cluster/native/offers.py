@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -15,6 +15,8 @@ from noria.cluster.messages import Offer
 from noria.cluster.miner.work import ResourceNeed
 from noria.cluster.native.messages import NATIVE
 from noria.native.calls import Call
+from noria.native.conda.channels import has_rattler, own_subdir
+from noria.native.conda.locks import NEED_PREFIX, NOARCH, SUBDIRS, CondaArchive, meets_need
 from noria.native.connections.destinations import ENTRIES_MAX, AllowList, parse_destinations
 from noria.native.jail.view import View
 from noria.native.machine import MachineSettings
@@ -28,6 +30,11 @@ MIRROR: Final = "mirror"
 
 An agent of 0.7.0 could not read an order with one of the first two, and runs a command without packages.
 """
+CONDA: Final = "conda"
+"""The feature of a jail that installs conda packages. ``conda:SUBDIR`` then names its processor.
+
+No feature names a channel, because only the miner downloads, from those that its own owner allows.
+"""
 _VERSIONS: Final = tuple(f"3.{minor}{build}" for minor in range(11, 40) for build in ("", "t"))
 
 
@@ -35,6 +42,8 @@ def features_of(paths: Sequence[Path], pythons: Sequence[Path]) -> frozenset[str
     """Return the Pythons, added folders and commands that a jail has. Reads the disk."""
     view = View(paths, pythons, ())
     features = [MIRROR, *(f"python:{version}" for version in view.pythons)]
+    if has_rattler() and own_subdir():
+        features += [CONDA, f"{CONDA}:{own_subdir()}"]
     features += [f"path:{os.path.normpath(path.absolute())}" for path in paths]
     features += [f"command:{name}" for name in sorted(view.commands())]
     return frozenset([each for each in features if each.isprintable() and len(each) <= 300][:FEATURES_MAX])
@@ -51,10 +60,17 @@ def with_native(offer: Offer, settings: MachineSettings, allowed: AllowList) -> 
     )
 
 
-def place_of(offer: Offer, seconds: float, count: int) -> MachineProfile:
-    """Describe `count` machines that make this untrusted offer, and stay for `seconds`."""
+def place_of(offer: Offer, seconds: float, count: int, channels: Collection[str] = ()) -> MachineProfile:
+    """Describe `count` machines that make this untrusted offer, and stay for `seconds`.
+
+    `channels` are the conda channels that their miner allows.
+    """
+    subdirs = (each for each in SUBDIRS.values() if {CONDA, f"{CONDA}:{each}"} <= offer.features)
+    subdir = next(subdirs, "")
 
     def has_command(name: str) -> bool:
+        if name.startswith(NEED_PREFIX):
+            return bool(subdir) and meets_need(name, channels, subdir)
         # Only the machine itself can look up a path.
         return "/" in name or f"command:{name}" in offer.features
 
@@ -69,6 +85,7 @@ def place_of(offer: Offer, seconds: float, count: int) -> MachineProfile:
         count,
         offer.allowed,
         MIRROR in offer.features,
+        bool(subdir),
     )
 
 
@@ -77,14 +94,19 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
     if call.python:
         features = [f"python:{call.python}"]
     elif "/" not in call.command[0]:
-        features = [f"command:{call.command[0]}"]
+        features = [] if call.conda else [f"command:{call.command[0]}"]
     else:
         folders = [f"path:{folder}" for folder in PurePosixPath(call.command[0][:300]).parents]
         features = [each for each in folders if any(each in offer.features for offer in offers)][:1]
-    if call.command_packages is not None and any(_gives_packages(offer, call) for offer in offers):
+    # Every machine that installs conda packages also gives a command its wheels.
+    wants_wheels = call.command_packages is not None and not call.conda
+    if wants_wheels and any(_gives_packages(offer, call) for offer in offers):
         features = [MIRROR, *features] if call.machine_program else [MIRROR]
     if call.folder or call.keep_on_failure:
         features.append(MIRROR)
+    if call.conda:
+        subdirs = {CondaArchive.of(line).subdir for line in call.conda} - {NOARCH}
+        features += [CONDA, *(f"{CONDA}:{each}" for each in subdirs)]
     return ResourceNeed(
         kind=NATIVE,
         cores=call.cores,

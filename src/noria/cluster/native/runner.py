@@ -56,6 +56,7 @@ class NativeRunner:
         self._machine = Machine(
             settings,
             Packages(settings.folder / "packages", package_bytes, self._supplier, settings.reserve_bytes),
+            self._supplier,
         )
         self.allowed = self._machine.allowed
         self.connection_problem = self._machine.connection_problem

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from noria.cluster.miner.service import Fleet
-from noria.cluster.native.downloads import WheelDownloads
+from noria.cluster.native.downloads import PackageDownloads
 from noria.cluster.native.offers import need_of
 from noria.cluster.native.work import CallWork, FleetRun
 from noria.native.trial import PACKAGE, trial_bootstrap, trial_call, trial_wheel
@@ -51,7 +51,7 @@ def trial_run(fleet: Fleet, python: str, scratch: Path) -> Iterator[FleetRun]:
             need=replace(need_of(call, ()), seconds=0),
             put_bytes_max=RESULT_BYTES_MAX,
             local=None,
-            new_downloads=partial(WheelDownloads, _TrialWheel(wheel), threads),
+            new_downloads=partial(PackageDownloads, _TrialWheel(wheel), threads),
         )
         work.run.withdraw = fleet.submit(work, work.finish)
         try:

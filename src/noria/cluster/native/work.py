@@ -22,8 +22,15 @@ from noria.cluster.miner.work import (
     ResourceNeed,
     read_folder,
 )
-from noria.cluster.native.downloads import WheelDownloads
-from noria.cluster.native.messages import INLINE_BYTES_MAX, PAYLOAD, QUERY, WHEEL, AgentCallOrder
+from noria.cluster.native.downloads import PackageDownloads
+from noria.cluster.native.messages import (
+    ARCHIVE_QUERY,
+    INLINE_BYTES_MAX,
+    PAYLOAD,
+    QUERY,
+    WHEEL,
+    AgentCallOrder,
+)
 from noria.cluster.native.outcomes import unpack
 from noria.cluster.native.runner import follow
 from noria.native.calls import Call
@@ -102,14 +109,14 @@ class CallWork:
     need: ResourceNeed
     put_bytes_max: int
     local: Machine | None
-    new_downloads: Callable[[], WheelDownloads]
+    new_downloads: Callable[[], PackageDownloads]
     run: FleetRun = field(default_factory=FleetRun)
-    _downloads: WheelDownloads | None = None
+    _downloads: PackageDownloads | None = None
 
     def __post_init__(self) -> None:
         self.seconds_max = float(self.call.seconds + SETUP_SECONDS)
         # An agent that has run such a call has a warm jail, the packages or the files.
-        warm = self.owner, self.call.packages, self.folder and self.folder.folder.id
+        warm = self.owner, self.call.packages, self.call.conda, self.folder and self.folder.folder.id
         self.marks = frozenset(hash(each) for each in warm if each)
 
     @property
@@ -145,7 +152,7 @@ class CallWork:
     async def order(self, lease: WorkLease) -> bytes:
         """Begin an attempt on an agent."""
         self._begin(lease)
-        if self.call.packages:
+        if self.call.packages or self.call.conda:
             self._downloads = self.new_downloads()
         order = AgentCallOrder(
             owner=self.owner,
@@ -160,15 +167,19 @@ class CallWork:
         return msgspec.msgpack.encode(order)
 
     async def read(self, lease: WorkLease, name: bytes, offset: int) -> bytes:
-        """Serve the call's payload, its folder and its wheels."""
+        """Serve the call's payload, its folder and its packages."""
         if name == PAYLOAD:
             return bytes(self.payload[offset : offset + PIECE_BYTES])
-        if name != WHEEL and not name.startswith(QUERY):
+        if name != WHEEL and not name.startswith((QUERY, ARCHIVE_QUERY)):
             return await read_folder(self.folder, name, offset)
         if self._downloads is None or lease is not self.run.lease:
-            raise BadReport("it has asked for a wheel that no call of its own needs")
+            raise BadReport("it has asked for a package that no call of its own needs")
         if name == WHEEL:
             return await self._downloads.read(offset)
+        if name.startswith(ARCHIVE_QUERY):
+            return msgspec.msgpack.encode(await self._downloads.ask_archive(name.removeprefix(ARCHIVE_QUERY)))
+        if not self.call.packages:
+            raise BadReport("it has asked for a wheel that no call of its own needs")
         return msgspec.msgpack.encode(await self._downloads.ask(name.removeprefix(QUERY)))
 
     async def accept(self, lease: WorkLease, result: bytes) -> Ended:

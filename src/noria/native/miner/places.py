@@ -11,6 +11,7 @@ from typing import Final
 
 from noria.market.messages import Shape
 from noria.native.calls import Call
+from noria.native.conda.locks import NEED_PREFIX, conda_need
 from noria.native.connections.destinations import AllowList, Destination
 from noria.native.machine import Run
 from noria.native.programs import HOW_TO_ADD
@@ -20,6 +21,7 @@ from noria.work.units.logs import OnLog
 
 REASON_LENGTH_MAX: Final = 400
 NO_MACHINE: Final = "has no machine for native calls: its owner can start `noria agent --native`"
+NO_INSTALLER: Final = "cannot install conda packages (its owner can update Noria there, with the extra conda)"
 
 
 class QueuedRun(Run):
@@ -87,6 +89,8 @@ class MachineProfile:
         The destinations that it can reach. The host also checks the miner's own list.
     can_mirror
         Whether it runs calls with a `Call.folder` or `Call.keep_on_failure`, and gives commands packages.
+    can_install_conda
+        Whether it has the software for that. `has_command` answers for the channels and the processor.
     """
 
     cores: int
@@ -98,6 +102,7 @@ class MachineProfile:
     count: int = 1
     allowed: AllowList = field(default_factory=AllowList)
     can_mirror: bool = True
+    can_install_conda: bool = True
 
     @property
     def shape(self) -> Shape:
@@ -111,10 +116,12 @@ class MachineProfile:
         if call.python and call.python not in self.pythons:
             reasons.append(f"has no Python {call.python}")
         # A program with a path may be one of the call's files.
-        program = call.machine_program if self.can_mirror else "".join(call.command[:1])
+        program = call.machine_program if self.can_mirror or call.conda else "".join(call.command[:1])
         if program and "/" not in program and not self.has_command(program):
             remedy = HOW_TO_ADD if call.machine_program else "its agent is too old for --packages"
             reasons.append(f"has no command {program[:100]!r} ({remedy})")
+        if call.conda and not self.has_command(need := conda_need(call.conda)):
+            reasons.append(self._conda_lack(need))
         if call.connect and (missing := self.allowed.missing(call.connect)):
             reasons.append(not_allowed(missing))
         if (call.folder or call.keep_on_failure) and not self.can_mirror:
@@ -124,6 +131,16 @@ class MachineProfile:
             longest = max(0, int(self.seconds) - spare_seconds(call))
             reasons.append(f"allows a time limit of {longest:,} s, not {call.seconds:,} s")
         return reasons
+
+    def _conda_lack(self, need: str) -> str:
+        """Say why this machine does not meet a `conda_need`."""
+        if not self.can_install_conda:
+            return NO_INSTALLER
+        channels, _, subdir = need.removeprefix(NEED_PREFIX).partition("@")
+        for channel in channels.split(","):
+            if not self.has_command(f"{NEED_PREFIX}{channel}@"):
+                return f"does not allow the conda channel {channel} (its owner can add it to --native-conda)"
+        return f"has no processor for conda's {subdir} (set CONDA_SUBDIR, or choose another miner)"
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,8 +45,9 @@ async def start_cluster(
     roster = await asyncio.to_thread(_roster, node, settings)
     # The owner's list counts for the agents even if this machine's own jail cannot connect.
     allowed = settings.connections.allowed
+    origins = ResultProvenance(node.fleet.tickets)
     cluster = FleetMachine(
-        fleet, ResultProvenance(node.fleet.tickets), local, roster, packages, settings.storage_bytes, allowed
+        fleet, origins, local, roster, packages, settings.storage_bytes, allowed, settings.conda_channels
     )
     stack.callback(cluster.close)
     tasks = BackgroundTasks("native agents")
