@@ -28,6 +28,7 @@ from noria.native.driver.account import make_grant
 from noria.native.machine import Machine, MachineSettings
 from noria.native.miner.host import Host
 from noria.native.miner.kept import KeptResults
+from noria.native.packages import Packages
 from tests.market.miner.fake_chain import BOSS, MINER, ROOT, SESSION
 from tests.market.miner.folder_uploads import upload
 from tests.market.miner.world import Requester, a_miner
@@ -50,6 +51,7 @@ class HostWorld(World):
     storage_bytes: int = GIB
     ahead_seconds: float = 0
     purse: int = 0
+    channels: dict = field(default_factory=dict)
     machine: Machine = field(init=False)
 
     async def balance(self, account):
@@ -76,12 +78,18 @@ class HostWorld(World):
         entry = "members.example.org:30400"
         network = support.DriverNetwork(folder / "network", entry, ConnectionPolicy.parse(entry))
         settings = MachineSettings(
-            folder / "machine", 1, 2 * GIB, self.storage_bytes, niceness=0, reserve_bytes=1
+            folder / "machine",
+            1,
+            2 * GIB,
+            self.storage_bytes,
+            niceness=0,
+            reserve_bytes=1,
+            conda_channels=self.channels,
         )
         own = hosting.HostTerms(folder / terms.HOST_FOLDER, self.places, MINER.address, ROOT, self.is_member)
         with (
             closing(UploadStore(folder, pinned={}, program_bytes_max=0, durable=False, **limits)) as uploads,
-            closing(Machine(settings, NoPackages(folder))) as self.machine,
+            closing(Machine(settings, Packages(folder / "packages", GIB))) as self.machine,
         ):
             host = Host(self.machine, settings, uploads, results, self.is_member)
             drivers = hosting.Drivers(own, self.machine, network, self, self.clock)
@@ -94,7 +102,9 @@ class HostWorld(World):
     def clock(self):
         return time.time() + self.ahead_seconds
 
-    async def order(self, script, files=None, *, job=1, session=SESSION, grant=None, **changes):
+    async def order(
+        self, script, files=None, *, job=1, session=SESSION, grant=None, start=("sh", "-c"), **changes
+    ):
         """Order a shell script as a driver. Return the requester, and the refusal if there is one."""
         private = {"public": False, "directed": True, "replicas": 1, "session_key": session.address}
         agreed = terms_hash(PROGRAM, details_hash(NATIVE_DETAILS))
@@ -106,7 +116,7 @@ class HostWorld(World):
         await upload(boss, source)
         grant = grant or make_grant(BOSS, ROOT, MINER.address, session.address, 0, int(self.clock()) + 3600)
         fields = {
-            "command": (*terms.COMMAND, "sh", "-c", script),
+            "command": (*terms.COMMAND, *start, script),
             "env": ((terms.GRANT_VARIABLE, terms.encode_grant(grant)), (terms.KEY_VARIABLE, "5ec2e7" * 8)),
             "driver": terms.driver_name(session.address),
             "memory_bytes": GIB // 4,
@@ -142,13 +152,6 @@ class HostWorld(World):
     async def scripts(self):
         request = Native(BOSS.sign(native_digest(ROOT, "boss")), wants_scripts=True)
         return await self.miner.ask(request)
-
-
-@dataclass
-class NoPackages:
-    """An installer that is never needed. Without one, a machine would lend this process's packages."""
-
-    folder: object
 
 
 @pytest.fixture

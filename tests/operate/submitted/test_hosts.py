@@ -28,3 +28,8 @@ def lack(**changes: object) -> str:
 def test_a_member_that_lacks_something_is_refused_with_a_remedy(changes: dict, remedy: str) -> None:
     assert lack() == ""
     assert remedy in lack(**changes)
+
+
+def test_a_member_without_the_conda_channels_is_refused_with_the_option() -> None:
+    offer = SimpleNamespace(scripts=Scripts(**FITTING), storage_bytes=1 << 30, has_command=False)
+    assert "--native-conda a,b" in lack_of(offer, ScriptNeeds(8, 8, "conda:a,b@linux-64"))

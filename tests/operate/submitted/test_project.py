@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, NO_SLURM, Project, read_project
+from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, NO_SLURM, OWN_PYTHON, Project, read_project
 from noria.operate.submitted.sending import ScriptOptions
 from noria.primitives.errors import BadArgument
+from tests.native.conda.channel import SUBDIR, Channel
 
 SCRIPT = "from noria import NativeExecutor\nNativeExecutor(resume='sweep')\n"
 KEY = "-----BEGIN " + "PRIVATE KEY-----\nMIIE\n"
@@ -193,3 +194,29 @@ def test_a_link_out_of_the_folder_has_a_remedy_for_scripts(tmp_path: Path) -> No
     (tmp_path / "link").symlink_to("/bin/sh")
     with pytest.raises(BadArgument, match="Remedy: copy its target into the folder; or list"):
         project(tmp_path, {})
+
+
+def test_a_conda_lock_travels_with_its_file_even_if_it_is_ignored(tmp_path: Path) -> None:
+    files = ["a.yml", "envs/b.yml", "envs/c.yml", "private.yml"]
+    locks = [f"{name}.linux-64.lock" for name in files] + ["a.yml.linux-64-cuda.lock", "poetry.lock"]
+    content = dict.fromkeys(files + locks, "") | {".gitignore": "*.lock\nenvs/\nprivate.yml\n"}
+    found = project(tmp_path, content, files=["envs/b.yml"])
+    assert sent(found) == {"main.py", *files[:2], *locks[:2], "a.yml.linux-64-cuda.lock"}
+
+
+@pytest.mark.long
+def test_conda_makes_and_sends_the_lock_and_gives_its_variables(tmp_path: Path, monkeypatch) -> None:
+    base = tmp_path / "project"
+    text = "channels: [tiny]\ndependencies: [python]\nvariables: {A: file, B: file}\n"
+    project(base, {"env.yml": text, ".gitignore": "*.lock"})
+    with Channel(tmp_path / "channel") as channel:
+        line = channel.add("python")
+        monkeypatch.setenv("NORIA_CONDA_CHANNELS", channel.option)
+        monkeypatch.setenv("CONDA_SUBDIR", SUBDIR)
+        found = read_project(base, ["main.py"], (), (), ["B=option"], "env.yml")
+    assert (found.conda, found.variables) == ((line,), {"A": "file", "B": "option"})
+    assert f"env.yml.{SUBDIR}.lock" in sent(found)
+    assert found.warnings == [OWN_PYTHON]
+    for name in "", "absent.yml":
+        with pytest.raises(BadArgument, match="--conda"):
+            read_project(base, ["main.py"], (), (), (), name)

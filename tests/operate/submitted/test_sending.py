@@ -1,17 +1,22 @@
 """Submissions of one wallet take turns, and their last words agree with their errors."""
 
 import asyncio
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.market.messages import ScriptState
 from noria.native.driver.purse import PurseError
 from noria.operate.submitted import records, sending
 from noria.operate.submitted.project import read_project
 from noria.operate.submitted.sending import ScriptOptions, Submission
+from noria.primitives.errors import OperationError
 from tests.native.driver.group_chain import BUDGET, OTHER, WALLET, GroupChain, Submitted
+
+AWAIT_HOST = Submission._await_host
 
 
 @pytest.fixture
@@ -80,3 +85,23 @@ async def test_a_stuck_submission_holds_up_no_other_for_ever(chain: GroupChain, 
         with pytest.raises(records.ScriptInUse):
             await run(submission, chain)
     assert submission.last_words().startswith("nothing was submitted")
+
+
+@pytest.mark.parametrize(("install_seconds", "fails"), [(60, True), (0, False)])
+async def test_an_installation_is_watched_to_its_end_or_its_limit(
+    chain: GroupChain, monkeypatch, capsys, install_seconds: int, fails: bool
+) -> None:
+    steps = [("stored", "downloading"), ("stored", "downloading"), ("stored", "linking"), ("ended", "broken")]
+    states = [ScriptState("0" * 16, phase, reason, None, 1, True) for phase, reason in steps]
+    link = SimpleNamespace(state=AsyncMock(side_effect=states))
+    monkeypatch.setattr(sending, "link_to", lambda *_: nullcontext(link))
+    for name in "CHAIN_SECONDS", "START_SECONDS", "PAUSE_SECONDS", "PROGRESS_SECONDS":
+        monkeypatch.setattr(sending, name, 0)
+    script = Submitted(chain)
+    submission = submission_of(script)
+    submission.record = script.record
+    with pytest.raises(OperationError, match="broken") if fails else nullcontext():
+        await AWAIT_HOST(submission, chain, script.record, install_seconds)
+    shown = [line.rpartition(": ")[2] for line in capsys.readouterr().out.splitlines()[1:]]
+    assert shown == (["downloading", "linking"] if fails else [])
+    assert ("goes on without this machine" in submission.last_words()) != fails

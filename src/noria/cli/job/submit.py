@@ -23,6 +23,7 @@ app = typer.Typer()
         "noria job submit sweep.py 1000",
         "noria job submit --on ws1 --time-limit 12h --files data sweep.py --seed 7",
         "noria job submit --env SEED=7 ./steps.sh",
+        "noria job submit --conda environment.yml Rscript sweep.R",
     ],
     context_settings={"allow_interspersed_args": False},
 )
@@ -59,6 +60,14 @@ async def submit(
             metavar="NAME", help="A package to install beside those that the folder's code imports."
         ),
     ] = None,
+    conda: Annotated[
+        str | None,
+        typer.Option(
+            metavar="FILE",
+            help="An environment.yml or explicit lock whose programs the script gets. Its calls need their "
+            "own conda=.",
+        ),
+    ] = None,
     files: Annotated[
         list[str] | None,
         typer.Option(metavar="PATH", help="Send this path although .gitignore lists it, or hidden://NAME."),
@@ -86,7 +95,7 @@ async def submit(
     # That advice is for calls. The project has its own, which comes before any money moves.
     warnings.simplefilter("ignore", SlurmLinesIgnored)
     submission = Submission(ScriptOptions.parse(on, budget, time_limit, memory), note, warn)
-    project = read_project(Path.cwd(), argv, files or (), comma_separated(packages), env or ())
+    project = read_project(Path.cwd(), argv, files or (), comma_separated(packages), env or (), conda)
     for line in project.lines:
         note(line)
     for line in project.warnings:

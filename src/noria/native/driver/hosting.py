@@ -23,6 +23,7 @@ from noria.market.messages import AskScript, Grant, ScriptAnswer, Scripts
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import OrphanCall
 from noria.native.calls import Call
+from noria.native.conda.locks import conda_need
 from noria.native.driver import terms
 from noria.native.driver.requests import ScriptRequests
 from noria.native.driver.store import StoredDriver, folder_of, stored_drivers
@@ -50,6 +51,10 @@ PAYLOAD_BYTES_MAX: Final = 64 << 10
 CLOCK_SECONDS: Final = 3600
 """How far the owner's clock may be ahead."""
 NO_CONSENT: Final = "runs no submitted scripts: its owner can allow that with --native-scripts"
+NO_CONDA: Final = (
+    "does not install the script's conda packages: its owner can allow their channels with --native-conda, "
+    "unless it has another processor"
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -231,6 +236,8 @@ class Drivers:
             raise DriverRefused(f"needs the path {call.folder[:200]!r} for its jail: move the project")
         if missing := self._machine.allowed.missing(call.connect):
             raise DriverRefused(f"does not allow {missing[0]}: its owner can add that to --native-connect")
+        if call.conda and not self._machine.has_command(conda_need(call.conda)):
+            raise DriverRefused(NO_CONDA)
 
     def _grant_of(self, assignment: Assignment, call: Call) -> Grant:
         """Return a call's grant, if it ties the name to this job and this host."""

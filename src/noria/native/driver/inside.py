@@ -30,6 +30,7 @@ SHUTDOWN_SECONDS: Final = 5.0
 SIGNALLED: Final = 128
 """Like a shell, the wrapper adds this to the signal that has ended the script."""
 NOT_FOUND: Final = 127
+IMPORT_VARIABLES: Final = ("PYTHONHOME", "PYTHONPATH", "PYTHONPLATLIBDIR")
 
 
 def say(text: str) -> None:
@@ -71,8 +72,14 @@ def supervise(command: Sequence[str]) -> int:
     """Run the script to its end, and return its exit code."""
     # A script inherits an ignored SIGINT, as from a node in the background, but never a handler.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    words = list(command)
+    variables = dict(os.environ)
+    if words[0] == terms.COMMAND[0]:
+        # A conda environment may have another Python, and its activation may name that one's modules.
+        words[0] = sys.executable
+        variables = {name: value for name, value in variables.items() if name not in IMPORT_VARIABLES}
     try:
-        script = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
+        script = subprocess.Popen(words, env=variables, stdin=subprocess.DEVNULL, process_group=0)
     except OSError as error:
         say(f"cannot run {command[0]!r}: {error.strerror}")
         return NOT_FOUND

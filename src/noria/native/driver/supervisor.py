@@ -257,8 +257,8 @@ class Driver:
         stored = self.stored
         sent = stored.call
         view = site.machine.view
-        # With -P, no file of the project can take the place of one of the wrapper's modules.
-        wrapper = "python3", "-P", "-m", terms.MODULE, sent.folder, str(stored.starts)
+        # With -P and -E, neither the project nor a conda environment can replace the wrapper's modules.
+        wrapper = terms.JAIL_PYTHON, "-P", "-E", "-m", terms.MODULE, sent.folder, str(stored.starts)
         call = Call(
             cores=1,
             memory_bytes=sent.memory_bytes,
@@ -268,6 +268,7 @@ class Driver:
             packages=packages_for(view, sent),
             env=sent.env,
             connect=tuple(sorted({*sent.connect, site.network.entry})),
+            conda=sent.conda,
         )
         jail = DriverJail(self.folder, sent.folder, python_for(view, sent), site.network, self._on_size)
         return site.machine.start(

@@ -21,14 +21,14 @@ from noria.native.jail.venv import VenvLayout, site_line, venv_layout
 from noria.native.jail.view import JailMount, Python, View
 from noria.work.distributions import declared_by, normalised, required
 
-_COMMAND: Final = b"""#!/packages/0/bin/python3
+_COMMAND: Final = f"""#!{terms.JAIL_PYTHON}
 import sys
 
 from noria.cli.main import main
 
 sys.exit(main())
-"""
-"""The program ``noria``. A jail's first folder of packages is its virtual environment."""
+""".encode()
+"""The program ``noria``."""
 _NAME: Final = re.compile(r"[a-z0-9-]+")
 
 

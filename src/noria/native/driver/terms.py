@@ -21,6 +21,8 @@ JAIL_FOLDER: Final = "/.driver"
 JAIL_KEPT: Final = f"{JAIL_FOLDER}/kept"
 """Holds `HOME` and `LOG`, which outlive a restart. So does the project, which has its owner's path."""
 JAIL_SIGNALS: Final = f"{JAIL_FOLDER}/signals"
+JAIL_PYTHON: Final = "/packages/0/bin/python3"
+"""Has Noria and the script's wheels. A jail's first folder of packages is its virtual environment."""
 JAIL_PACKAGES: Final = f"{JAIL_FOLDER}/site-packages"
 JAIL_NETWORK: Final = f"{JAIL_FOLDER}/network"
 FIXED_VARIABLES: Final = {"NORIA_NODE": JAIL_NETWORK, "NORIA_LINGER": "0"}

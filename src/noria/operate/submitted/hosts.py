@@ -36,6 +36,7 @@ from noria.market.requester.lifecycle.named_miners import hiring_terms
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.transport import requester_transport
 from noria.native.client.labels import knows_labels
+from noria.native.conda.locks import NEED_PREFIX
 from noria.native.shapes import too_little
 from noria.network.transport import Transport
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
@@ -60,7 +61,7 @@ class NoHost(OperationError):
 
 @dataclass(frozen=True, slots=True)
 class ScriptNeeds:
-    """The script's own memory, the size of its folder, and a program that the host must have, if any."""
+    """The script's own memory, the size of its folder, and a program or a `conda_need` for the host."""
 
     memory_bytes: int
     folder_bytes: int
@@ -177,6 +178,12 @@ def lack_of(offer: NativeOffer, needs: ScriptNeeds) -> str:
         return f"{too_little(scripts.memory_bytes, needs.memory_bytes, 'memory')}: lower --memory"
     if needs.folder_bytes > (room := min(offer.storage_bytes, scripts.storage_bytes)):
         return f"{too_little(room, needs.folder_bytes, 'storage')}: list large files in .gitignore"
+    if needs.program.startswith(NEED_PREFIX) and not offer.has_command:
+        channels, _, subdir = needs.program.removeprefix(NEED_PREFIX).partition("@")
+        return (
+            f"installs no conda packages{subdir and ' for '}{subdir} from {channels}: "
+            f"its owner can allow that with --native-conda {channels}"
+        )
     if needs.program and not offer.has_command:
         return f"has no command {needs.program!r}: if a Python package has it, name that in --packages"
     return ""

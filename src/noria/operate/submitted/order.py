@@ -66,7 +66,10 @@ class DriverExecutor(NativeExecutor):
         """Queue the driver's call. `wait_to_leave` waits until the host has it."""
         native = self._backend.native
         header = msgspec.structs.replace(
-            native.limits, driver=driver_name(self._session.address), folder=mirrored_folder(project.base)
+            native.limits,
+            driver=driver_name(self._session.address),
+            folder=mirrored_folder(project.base),
+            conda=project.conda,
         )
         # This also names the version of Python, so it is sent even without packages.
         native.limits = header.with_packages(CommandPackages(PYTHON, True, project.packages))

@@ -12,6 +12,7 @@ from typing import Final
 
 from noria.client.files.details import details_of
 from noria.client.files.hidden import HiddenNames, is_hidden_entry
+from noria.client.files.output import expanded
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
@@ -23,6 +24,8 @@ from noria.hosting.services.client.programs import ServiceCommand, ServiceComman
 from noria.hosting.version import CannotHost
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.commands.sbatch import read_request
+from noria.native.client.conda import option as conda_option
+from noria.native.client.conda.lock_files import LockedEnvironment
 from noria.native.client.mirror import mirrored_folder
 from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
 from noria.operate.submitted.variables import missed_variables, parse_variables
@@ -39,6 +42,12 @@ NAMES_SHOWN: Final = 8
 RESUMES: Final = re.compile(rb"""\bresume\s*=(?!=)|["']resume["']\s*:|--output-dir\b""")
 MAY_RESUME: Final = re.compile(rb"(?s)\A(?=.*noria).*(?:Executor|Pool|job\s+run)\b")
 """Matches code with calls that could be saved. The backend of joblib saves none."""
+LOCK_SUFFIX: Final = re.compile(r"\.linux-(64|aarch64)(-cuda)?\.lock\Z")
+"""Follows the name of a conda environment's file in that of its lock."""
+OWN_PYTHON: Final = (
+    "a Python script keeps its own Python and wheels, so only the programs that it starts get the conda "
+    "environment's Python. To run it with that one, put `env python` before it"
+)
 NO_RESUME: Final = (
     "the code seems to have no resume=: if its machine restarts, the script starts again from the top, and "
     'repeats and pays all its calls. Give its executors a folder, such as resume="sweep"'
@@ -62,6 +71,8 @@ class Project:
         The files' times and execute bits.
     program
         The program that the host itself must have; empty if Python or the packages bring it.
+    conda
+        The lock of the environment whose programs the script gets.
     variables
         The environment variables that the script gets.
     lines, warnings
@@ -74,6 +85,7 @@ class Project:
     command: tuple[str, ...]
     program: str
     packages: tuple[str, ...]
+    conda: tuple[str, ...]
     variables: dict[str, str] = field(repr=False)
     lines: list[str]
     warnings: list[str]
@@ -92,9 +104,16 @@ def places_of(base: Path) -> WrittenPlaces:
 
 
 def read_project(
-    base: Path, argv: Sequence[str], files: Sequence[str], packages: Sequence[str], env: Sequence[str] = ()
+    base: Path,
+    argv: Sequence[str],
+    files: Sequence[str],
+    packages: Sequence[str],
+    env: Sequence[str] = (),
+    conda: str | None = None,
 ) -> Project:
     """List and hash the real folder `base`. `files` names what is sent although it is ignored or hidden.
+
+    The file `conda` gets its lock first, so that the script's own executors find it.
 
     Raises
     ------
@@ -103,6 +122,8 @@ def read_project(
     """
     places_of(base)
     variables = parse_variables(env)
+    environment = LockedEnvironment() if conda is None else _lock(base, conda)
+    variables = dict(environment.variables) | variables
     try:
         tree, left_out = _list(base, files)
         hash_trees([tree], lambda _done, _total: None)
@@ -123,6 +144,8 @@ def read_project(
     modules = {posixpath.join(folder, name): data for name, data in chosen.files.items()}
     warnings = [line.removeprefix("warning: ") for line in [*chosen.lines, needs.warning] if _warns(line)]
     warnings += _code_warnings({**chosen.files, **code}, command, variables)
+    if program == "python" and any(re.search("/python-[0-9]", line) for line in environment.lock):
+        warnings.append(OWN_PYTHON)
     return Project(
         base=base,
         source=_with_modules(source, modules),
@@ -130,6 +153,7 @@ def read_project(
         command=("python3" if program == "python" else program, *arguments),
         program=program if needs.is_foreign and "/" not in program else "",
         packages=chosen.pins,
+        conda=environment.lock,
         variables=variables,
         lines=[*_describe(base, tree, left_out), *(line for line in chosen.lines if not _warns(line))],
         warnings=warnings,
@@ -140,6 +164,15 @@ def some_names(names: Sequence[str]) -> str:
     """Return the first few names, and the number of the others."""
     more = f" and {len(names) - NAMES_SHOWN:,} more" if len(names) > NAMES_SHOWN else ""
     return ", ".join(name[:200] for name in names[:NAMES_SHOWN]) + more
+
+
+def _lock(base: Path, name: str) -> LockedEnvironment:
+    if not name:
+        raise BadArgument("--conda names no file: name one, or remove the option")
+    try:
+        return conda_option.CondaLocks().environment(conda_option.source_of(base / expanded(name)))
+    except InvalidOption as error:
+        raise BadArgument(error.for_flag()) from None
 
 
 def _warns(line: str) -> bool:
@@ -190,11 +223,18 @@ def _list(base: Path, files: Sequence[str]) -> tuple[Tree, list[str]]:
     entered: set[Path] = set()
     """The ignored folders that are listed only for the wanted paths in them."""
 
+    def is_sent(file: Path) -> bool:
+        is_ignored = file.parent in entered or rules.lists(file, is_folder=False)
+        return file.is_file() and (file in wanted or not is_ignored)
+
     def skips(real: str) -> bool:
         path = Path(real)
         if path.name == CACHE:
             return True
         if any(map(path.is_relative_to, wanted)) or base not in path.parents:
+            return False
+        # A script cannot solve, so a conda environment's lock goes wherever its file does.
+        if LOCK_SUFFIX.search(real) and is_sent(Path(LOCK_SUFFIX.sub("", real))):
             return False
         is_folder = path.is_dir() and not path.is_symlink()
         if not (path.parent in entered or rules.lists(path, is_folder=is_folder) or is_environment(path)):

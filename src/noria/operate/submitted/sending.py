@@ -27,6 +27,7 @@ from noria.market.messages import ScriptState
 from noria.market.requester.machine_names import machine_name
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.limits import limits_of
+from noria.native.conda.locks import conda_need
 from noria.native.driver import terms
 from noria.native.driver.account import admit_for_old, driver_key, make_grant
 from noria.native.driver.purse import PurseError, default_purse, fill_purse
@@ -56,6 +57,9 @@ BYTES_PER_SECOND_MIN: Final = 10_000
 EXPLAIN_SECONDS: Final = 15.0
 START_SECONDS: Final = 6.0
 """How long a funded script is watched, so that its user sees a mistake in its first lines before leaving."""
+INSTALL_SECONDS: Final = 900.0
+"""How long the installation of its conda environment is watched before that. It goes on afterwards."""
+PROGRESS_SECONDS: Final = 5.0
 TITLE_MAX: Final = 200
 
 
@@ -107,6 +111,7 @@ class Submission:
         self._session = PrivateKey.generate()
         self._may_have_job = False
         self._is_purse_replaced = False
+        self._progress = "", -math.inf
         self.record: ScriptRecord | None = None
         self.prepaid = 0
         self.state: ScriptState | None = None
@@ -120,14 +125,15 @@ class Submission:
                 record, host = await self._prepare(access, wallet.key, project)
                 stack.enter_context(records.new_record(record))
                 await self._send(access, wallet, project, record, host, node)
-            await self._await_host(access, record)
+            await self._await_host(access, record, INSTALL_SECONDS if project.conda else 0)
         return record
 
     async def _prepare(
         self, access: RequesterAccess, key: PrivateKey, project: Project
     ) -> tuple[ScriptRecord, ChosenHost]:
         options = self._options
-        needs = ScriptNeeds(options.memory_bytes, project.source.folder.size, project.program)
+        program = conda_need(project.conda) if project.conda else project.program
+        needs = ScriptNeeds(options.memory_bytes, project.source.folder.size, program)
         host = await choose_host(access, key, options.on, needs)
         record = await self._plan(access, key, project, host)
         self._tell_terms(record, host)
@@ -170,6 +176,11 @@ class Submission:
         if self.state is not None and self.state.phase == "ended":
             return (
                 f"{records.command_for('collect', record)} fetches the script's files, and returns its money"
+            )
+        if self.state is not None and self.state.is_funded:
+            return (
+                f"{records.job_words(record)} goes on without this machine: "
+                f"{records.command_for('show', record)} tells its state, and {cancel} stops it"
             )
         if record.purse_nonce is not None and not self._is_purse_replaced:
             return (
@@ -302,9 +313,15 @@ class Submission:
                 "a turn of its own there, and its machine could use it at the members that are off now"
             )
 
-    async def _await_host(self, access: RequesterAccess, record: ScriptRecord) -> None:
-        """Wait until the host's own node shows the job and the purse, and so needs nothing more from here."""
+    async def _await_host(
+        self, access: RequesterAccess, record: ScriptRecord, install_seconds: float
+    ) -> None:
+        """Wait until the host's own node shows the job and the purse, and so needs nothing more from here.
+
+        Then watch the script's start, and for up to `install_seconds` what comes before it.
+        """
         end = time.monotonic() + CHAIN_SECONDS
+        install_end = time.monotonic() + install_seconds
         logs = records.command_for("logs", record)
         async with link_to(access, record) as link:
             while True:
@@ -316,13 +333,26 @@ class Submission:
                     problem = str(error)
                 if state is not None and has_failed(state):
                     raise OperationError(f"{problem}: see {logs}")
-                if state is not None and state.is_funded:
+                is_waiting = state is not None and state.is_funded and state.phase == "stored"
+                if is_waiting and time.monotonic() < install_end:
+                    end = time.monotonic() + CHAIN_SECONDS
+                    self._tell_progress(problem)
+                elif state is not None and state.is_funded:
                     end = min(end, time.monotonic() + START_SECONDS)
                     if state.phase == "ended" or time.monotonic() > end:
                         return
                 elif time.monotonic() > end:
                     raise OperationError(f"{problem}: see {logs}")
                 await asyncio.sleep(PAUSE_SECONDS)
+
+    def _tell_progress(self, words: str) -> None:
+        told, told_at = self._progress
+        if words == told or time.monotonic() < told_at + PROGRESS_SECONDS:
+            return
+        if not told:
+            self._note("waiting for the conda environment; after Ctrl-C, the script goes on without you")
+        self._note(words)
+        self._progress = words, time.monotonic()
 
 
 async def _fund(access: RequesterAccess, key: PrivateKey, wei: int) -> None:
