@@ -68,7 +68,7 @@ class _LockProgress:
             yield
         except MachineFailure as error:
             if (now := time.monotonic()) >= self.retry_at:
-                self.failure = type(error), str(error)
+                self.failure = NodeFault if isinstance(error, NodeFault) else MachineFailure, str(error)
                 self.retry_at = now + max(RETRY_SECONDS, RETRY_FACTOR * (now - began))
             raise
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -63,20 +62,6 @@ def venv_layout(python: Python, packages: Mapping[str, Path], further_lines: Seq
             if (folder / name).is_dir():
                 links.setdefault(name, f"{place}/{name}")
     return VenvLayout(files, links)
-
-
-def python_shims(view: View, call: Call, packages: Sequence[Path]) -> dict[str, bytes]:
-    """Return the scripts that keep a name like ``python3.12`` for the interpreter of a call's wheels.
-
-    Their programs start it by that name, which a conda environment may have too.
-    """
-    if not packages:
-        return {}
-    if call.python:
-        targets = [view.pythons[call.python].program]
-    else:
-        targets = [Path("/packages/0/bin", link.name) for link in packages[0].glob("bin/python3.*")]
-    return {f"bin/{to.name}": f'#!/bin/sh\nexec {shlex.quote(str(to))} "$@"\n'.encode() for to in targets}
 
 
 def kept_python(view: View, call: Call) -> str:
