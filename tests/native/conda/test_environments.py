@@ -14,8 +14,10 @@ from urllib.parse import urlsplit
 import msgspec
 import pytest
 
+from noria import NativeExecutor
 from noria._core import MachineFailure
 from noria.native.calls import Call, CommandPackages
+from noria.native.client import local
 from noria.native.conda import archives, environments
 from noria.native.conda.locks import SUBDIRS, conda_need
 from noria.native.outputs import split_output
@@ -23,7 +25,7 @@ from noria.native.packages import Packages
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.units.receipts import Status
 from tests.native.conda.channel import PLACEHOLDER, SUBDIR, Channel
-from tests.native.jails import Bench
+from tests.native.jails import Bench, require_jail
 from tests.native.package_index import publish  # noqa: F401
 
 pytest.importorskip("rattler")
@@ -158,7 +160,7 @@ def test_a_failed_script_is_named_and_runs_once_for_many_calls(tmp_path, channel
         ({"activate": "exit 0"}, "ends the shell"),
         ({"activate": "export A=$(seq 20000)"}, "more than 64 KiB of variables"),
         ({"post_link": "mkdir -p $(printf 'd/%.0s' $(seq 1500))"}, "128 levels"),
-        ({"post_link": "kill -9 $PPID"}, "signal SIGKILL while running the post-link script of a"),
+        ({"post_link": "kill -9 -1"}, "signal SIGKILL while running the post-link script of a"),
         ({"post_link": "head -c 30M /dev/urandom > big; sleep 100"}, "no space for the conda environment"),
         ({"files": {"zeros": bytes(12 << 20)}}, "no space for the conda environment"),
     ],
@@ -180,7 +182,7 @@ def test_a_script_reaches_nothing_but_its_own_prefix(tmp_path, channel, bench):
     outside.chmod(0o777)
     os.mkfifo(outside / "pipe", 0o600)
     script = f"""
-        for file in {outside}/new {victim}/bin/shared /packages/archives/shared* /packages/tools/rattler/new; do
+        for file in {outside}/new {victim}/bin/shared /packages/archives/* /packages/tools/rattler/new; do
             echo evil 2> /dev/null >> $file && echo "wrote $file"
         done > report
         (echo > /dev/tcp/127.0.0.1/{urlsplit(channel.url).port}) 2> /dev/null && echo connected >> report
@@ -267,7 +269,7 @@ def test_the_environments_python_forgets_the_wheels_of_a_function(channel, bench
 
 
 def test_r_counts_the_cores_of_its_call(channel, bench):
-    lock = (channel.add("Rscript", files={"bin/Rscript": "#!/bin/sh\ngrep -c ^processor /proc/cpuinfo"}),)
+    lock = (channel.add("r-base", files={"bin/Rscript": "#!/bin/sh\ngrep -c ^processor /proc/cpuinfo"}),)
     assert bench.stdout("Rscript", conda=lock) == "1\n"
 
 
@@ -322,3 +324,22 @@ def test_local_machines_keep_environments_in_the_users_cache(tmp_path, channel, 
             with closing(bench.machine):
                 assert bench.stdout("a", conda=lock) == "a 1.0\n"
     assert len(list(tmp_path.glob("cache/conda/1/wheels/*/prefix"))) == len(channel.downloads) == 1
+
+
+def test_a_local_executor_prints_the_step_of_a_long_installation(tmp_path, channel, monkeypatch, capsys):
+    monkeypatch.setenv("NORIA_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setenv("NORIA_CONDA_CHANNELS", channel.option)
+    monkeypatch.setattr(local, "NOTE_SECONDS", 0.02)
+    channel.add("a")
+    (file := tmp_path / "environment.yml").write_text("channels: [tiny]\ndependencies: [a]\n")
+    printed = []
+
+    def has_printed():
+        printed.append(capsys.readouterr().err)
+        return "noria: downloading conda package 1 of 1\n" in "".join(printed)
+
+    channel.on_request = lambda handler: handler.path.endswith("0.tar.bz2") and until(has_printed)
+    require_jail()
+    with NativeExecutor.local(conda=file) as executor:
+        assert executor.submit(subprocess.getoutput, "a").result() == "a 1.0"
+    assert has_printed()

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
+import sys
 import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable
+from concurrent import futures
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -38,6 +40,8 @@ from noria.primitives.types import Wei
 
 LOOKAHEAD_UNITS: Final = 1024
 """How many units that wait for GPUs another may overtake."""
+NOTE_SECONDS: Final = 3.0
+"""How often the step of a conda environment's installation may be printed."""
 
 
 @cache
@@ -139,6 +143,8 @@ class LocalJob:
         self._waiting: OrderedDict[WorkUnit, Call] = OrderedDict()
         self._running: dict[WorkUnit, Call] = {}
         self._is_closed = False
+        self._note = ""
+        self._note_due = 0.0
         self._units = self._done = self._fuel = 0
         self._threads = [
             threading.Thread(target=self._work, name="noria-call", daemon=True) for _ in range(self.workers)
@@ -238,6 +244,8 @@ class LocalJob:
         live.run = self._machine.start(self, call, payload, unit.folder, spool, on_log, live.gpus)
         if live.owner.is_stopping:
             live.run.stop()
+        if call.conda:
+            self._show_installation(live.run)
         ended = live.run.result()
         unit.log.complete(self)
         fuel = call.fuel(ended.milliseconds)
@@ -260,6 +268,17 @@ class LocalJob:
             folder=None if unit.folder is None else unit.folder.folder.id,
             files=spooled(split_result(ended.status, ended.output)[1], spool),
         )
+
+    def _show_installation(self, run: Run) -> None:
+        """Until the call begins, print what it waits for. Calls that wait together print one line."""
+        while not futures.wait([run], NOTE_SECONDS).done and run.limit_ends_at is None:
+            with self._changed:
+                note = run.note
+                if not note or note == self._note or time.monotonic() < self._note_due:
+                    continue
+                self._note = note
+                self._note_due = time.monotonic() + NOTE_SECONDS / 2
+            print(f"noria: {note}", file=sys.stderr, flush=True)
 
     def _forget(self, unit: WorkUnit, spool: Path | None = None) -> None:
         with self._changed:

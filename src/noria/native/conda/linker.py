@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -116,9 +117,8 @@ def run_scripts(records: list[Any]) -> None:
             "PKG_NAME": record.name.source,
             "PKG_VERSION": str(record.version),
             "PKG_BUILDNUM": str(record.build_number),
-            "NORIA_SCRIPT": str(script),
         }
-        run_activated('cd "$PREFIX/bin" && exec "${BASH:-/bin/sh}" "$NORIA_SCRIPT"', variables, what)
+        run_activated(f'cd {PREFIX}/bin && "$0" {shlex.quote(str(script))}', variables, what)
         (PREFIX / ".messages.txt").unlink(missing_ok=True)
 
 

@@ -20,6 +20,7 @@ from noria.client.providers.saved_network import GroupNetwork
 from noria.client.wallet import wallet_address
 from noria.execution.spec.chain_spec import SpecError
 from noria.node.group.ports import ONE_REACHABLE
+from noria.node.services.conda_settings import conda_channels
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.miner.local_miner import LocalMiner
@@ -45,6 +46,7 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
     state = load_state(folder)
     found: dict[str, Any] = {"name": member.name, "running": pid is not None, "pid": pid, "problems": []}
     found["native"] = member.runs_native
+    found["conda_channels"] = list(conda_channels(member.settings.get("native_conda")))
     if not member.is_public:
         found["invitations"] = asyncio.run(held_lines(member.sponsor(), is_member=True)) + issued_lines(
             folder
