@@ -10,6 +10,8 @@ STORE = "res/x.zarr"
 RULES = [
     (["data/a.txt"], ["res/deep/b.txt"], "cp data/a.txt res/deep/b.txt"),
     (["data/a.txt"], ["gen.py", ".done", "tmp/t.so"], "cp data/a.txt gen.py; touch .done tmp/t.so"),
+    (["tmp/t.so"], ["tmp/u", "dev/"], "mkdir dev; cp tmp/t.so dev; ln -s t.so tmp/u"),
+    (["dev", "tmp/u"], ["tmp/v/"], "cat dev/t.so tmp/u; ln -sr dev tmp/v"),
     (["data"], ["res/1", "res/2"], "cp data/a.txt res/1; chmod u+x res/1; cp data/run res/2"),
     (["res/2"], ["res/3", "res/key"], "res/2 > res/3; (umask 077; echo k > res/key)"),
     (

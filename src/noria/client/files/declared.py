@@ -14,6 +14,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.hidden import may_be_returned
 from noria.client.files.output import expanded, guarded_folders
 from noria.client.files.protected import could_shadow, is_environment
 from noria.client.files.snapshot import steps_of
@@ -67,20 +68,16 @@ class DeclaredOutputs:
         return paths
 
     def _real(self, name: str) -> Path:
-        """Follow only the links that no call can have returned: such a one is relative, and stays inside."""
+        """Follow only the links that no call can have returned, such as one to another disk."""
         *folders, last = name.removesuffix("/").split("/")
         path = self.base
         for folder in folders:
-            parent = path
             path /= folder
-            if not os.path.islink(path):  # noqa: PTH114 - it never raises
-                continue
-            target = path.readlink()
-            leaves = not Path(os.path.normpath(parent / target)).is_relative_to(self.base)
-            if not target.is_absolute() and not (leaves and parent.is_relative_to(self.base)):
+            if may_be_returned(path, self.base):
                 problem = f"lies behind the relative link {str(path)!r}, and a call may have returned that"
                 raise _refusal(name, f"{problem}: name the link's target, or make the link absolute")
-            path = real_path(path)
+            if os.path.islink(path):  # noqa: PTH114 - it never raises
+                path = real_path(path)
         return path / last
 
     def _problem(self, name: str, path: Path, guarded: dict[str, str]) -> str:

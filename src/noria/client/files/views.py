@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass
 from itertools import filterfalse
@@ -30,8 +30,8 @@ class ExpectedOutputs:
     writer: OutputWriter
     sent: Mounts
 
-    def sent_names(self) -> Container[str]:
-        """Return the sent files and folders. A folder that only leads to a sent path is not among them."""
+    def sent_names(self) -> set[str]:
+        """Return the manifest's names of all that was sent, without the folders that only lead there."""
         return {(top + name).strip("/") for top, tree in self.sent.items() for name in tree.details}
 
     def newest_ns(self) -> int:

@@ -26,9 +26,9 @@ from noria.native.shapes import spare_seconds
 FEATURES_MAX: Final = 16_384 - ENTRIES_MAX
 """What an offer holds beside the longest list of destinations."""
 MIRROR: Final = "mirror"
-"""The feature of a jail that knows `Call.folder`, `Call.keep_on_failure` and the packages of commands.
+"""The feature of a jail that knows `Call.folder`, `keep_on_failure`, `outputs` and commands' packages.
 
-An agent of 0.7.0 could not read an order with one of the first two, and runs a command without packages.
+An agent of 0.7.0 could not read an order with one of the first three, and runs a command without packages.
 """
 CONDA: Final = "conda"
 """The feature of a jail that installs conda packages. ``conda:SUBDIR`` then names its processor.
@@ -102,7 +102,7 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
     wants_wheels = call.command_packages is not None and not call.conda
     if wants_wheels and any(_gives_packages(offer, call) for offer in offers):
         features = [MIRROR, *features] if call.machine_program else [MIRROR]
-    if call.folder or call.keep_on_failure:
+    if call.folder or call.keep_on_failure or call.outputs:
         features.append(MIRROR)
     if call.conda:
         subdirs = {CondaArchive.of(line).subdir for line in call.conda} - {NOARCH}

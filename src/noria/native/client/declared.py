@@ -18,6 +18,7 @@ from noria.client.files.stamps import Stamp
 from noria.client.files.views import ExpectedOutputs
 from noria.native.client.reports import returned_name
 from noria.native.jail.declared import APPENDIX, DEPTH_MAX, LISTING
+from noria.native.jail.folder import ESCAPED
 from noria.work.files.manifest import FILES_MAX, MANIFEST_BYTES_MAX
 from noria.work.files.paths import InvalidPath, check_paths
 from noria.work.files.source import FolderSource, version_digest
@@ -110,7 +111,7 @@ def _check_links(
     """Allow only the targets that the miner has had. A later call would upload any other one."""
     if not links:
         return
-    sent = expected.sent_names()
+    sent = {ESCAPED.sub("", name) for name in expected.sent_names()}
     made = {
         step
         for top, output in returned.items()

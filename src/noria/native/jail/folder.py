@@ -36,6 +36,9 @@ DETAILS_BYTES_MAX = 16 << 20
 FILES_MAX = 16_384
 LEVEL = re.compile(r"\.noria-up-([1-9][0-9]?)/")
 """Begins the name of a path that lies so many folders above the working folder."""
+ESCAPE = "noria-escaped-"
+"""Goes before a top-level ``tmp`` or ``dev``, because no folder's manifest may have these names."""
+ESCAPED = re.compile(rf"\A{ESCAPE}(?=(tmp|dev)(/|\Z))")
 _PLACE_BYTES_MAX = 2048
 _PACKED_BYTES_MAX = 4600
 """So many fit into `worker.GONE_BYTES_MAX` as Base64."""
@@ -60,7 +63,8 @@ class MountLayout:
         """The places of the working folder and of each folder above it."""
 
     def place_of(self, name: str) -> str:
-        """Return the place of a name. No two names have the same."""
+        """Return the place of a name. No two names have the same, unless one is the other's escaped form."""
+        name = ESCAPED.sub("", name)
         found = LEVEL.match(name) if self.steps else None
         if found and (level := int(found[1])) <= len(self.steps):
             rest = name[found.end() :]
@@ -186,7 +190,8 @@ class WorkingFolder:
         path = self._path_of(name)
         if name.startswith(".noria") or os.path.islink(path):
             return False
-        return self._folders.get(f"{name}/") is not None or self.given.is_unedited(path, os.lstat(path))
+        is_listed = self._folders.get(f"{escaped(name)}/") is not None
+        return is_listed or self.given.is_unedited(path, os.lstat(path))
 
     def notes(self) -> list[str]:
         """Return what the call has removed, and the modes and times that `new_files` has found.
@@ -369,6 +374,11 @@ class WorkingFolder:
         except OSError as error:
             # A failed call may have left a folder that nobody can enter.
             return not isinstance(error, PermissionError)
+
+
+def escaped(path: str) -> str:
+    """Return the name under which a path travels."""
+    return ESCAPE + path if path.partition("/")[0] in ("tmp", "dev") else path
 
 
 def _times_in(top: str) -> set[int]:

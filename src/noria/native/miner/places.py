@@ -124,8 +124,8 @@ class MachineProfile:
             reasons.append(self._conda_lack(need))
         if call.connect and (missing := self.allowed.missing(call.connect)):
             reasons.append(not_allowed(missing))
-        if (call.folder or call.keep_on_failure) and not self.can_mirror:
-            option = "mirror" if call.folder else "keep_on_failure"
+        if (call.folder or call.keep_on_failure or call.outputs) and not self.can_mirror:
+            option = "mirror" if call.folder else "outputs" if call.outputs else "keep_on_failure"
             reasons.append(f"has an agent that is too old for {option} (its owner can update Noria there)")
         if call.seconds + spare_seconds(call) > self.seconds:
             longest = max(0, int(self.seconds) - spare_seconds(call))

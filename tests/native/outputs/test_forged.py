@@ -1,0 +1,198 @@
+"""What a miner cannot do with a call's outputs, and what a failing disk cannot."""
+
+import errno
+import json
+import math
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from noria.client.files import output
+from noria.client.files.declared import DeclaredOutputs
+from noria.client.files.delivery import outputs as delivery
+from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.views import ViewFiles
+from noria.client.job.warnings import MachineTrouble
+from noria.cluster.native.offers import MIRROR, need_of, place_of
+from noria.native.bootstrap import appendix
+from noria.native.calls import Call, InvalidCall, pack_header
+from noria.native.client.declared import save_outputs
+from noria.native.client.search import upgrade_advice
+from noria.native.client.software import software_lack
+from noria.native.jail.declared import APPENDIX, LISTING
+from noria.primitives.errors import InvalidOption
+from noria.work.files.manifest import Entry, Folder
+from noria.work.files.source import FolderSource
+from noria.work.functions import CannotTravel, MalformedResult
+from noria.work.units.ids import blob_id
+from tests.cluster.native.world import an_agent
+from tests.native.outputs.pipeline import state
+
+CALL = Call(1, 64 << 20, 1, b"", ("true",), outputs=("a",))
+
+
+@pytest.fixture(autouse=True)
+def _files(project, monkeypatch):
+    monkeypatch.syspath_prepend(project)
+    for name in ("data/a", "data/.env", "part/sent", "part/secret", "secret", "out/old", "a"):
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text(name)
+
+
+def unit_of(files, outputs=None):
+    return ViewFiles(ExecutorFiles(keeps_tmp=True), files, outputs).call(None)[2]
+
+
+def sent(*files):
+    return [entry.path for entry in unit_of(files).source.folder.entries]
+
+
+def deliver(outputs, names, links=None, listing=None):
+    """Return files with the content "new", empty folders and links, as a miner could."""
+    listing = json.dumps({"programs": [], "links": links or {}}).encode() if listing is None else listing
+    contents = {name: b"" if name.endswith("/") else b"new" for name in names}
+    contents |= {LISTING: listing} if listing else {}
+    entries = [Entry(name, len(data), (blob_id(data),) if data else ()) for name, data in contents.items()]
+    source = FolderSource(Folder(entries), {}, in_memory={blob_id(data): data for data in contents.values()})
+    return save_outputs(unit_of(["data", "part/sent"], outputs).outputs, source, {})
+
+
+@pytest.mark.parametrize(
+    ("outputs", "names", "links", "reason"),
+    [
+        (["a"], ["a", "b"], {}, "'b' is not among"),
+        (["a"], ["a", "empty/"], {}, "'empty/' is not among"),
+        (["a"], ["a", ".noria-up-1/a"], {}, "'..'"),
+        (["out/"], ["out/a", "outer/a"], {}, "'outer/a' is not among"),
+        (["b"], ["b/__init__.py"], {}, "is not among"),
+        (["out/"], ["out"], {}, "'out' is not among"),
+        (["a", "out/"], ["a"], {}, "'out/' is missing"),
+        (["out/"], ["out/x/.GIT/config"], {}, "belongs to a repository"),
+        (["out/"], ["out/.noria-1.partial"], {}, "Noria itself"),
+        (["out/"], ["out/" + "d/" * 70], {}, "too deep"),
+        (["json/"], ["json/__init__.py"], {}, "Python could import"),
+        (["wave/"], ["wave/x"], {"wave/__init__.py": "wave/x"}, "Python could import"),
+        (["wave", "out/"], ["out/__init__.py"], {"wave": "out"}, "Python could import"),
+        (["a"], ["a"], {"b": "a"}, "'b' is not among"),
+        (["out/"], ["out/l/x"], {"out/l": "data"}, "clashes"),
+        (["out/"], [], {"out/../b": "data"}, "'..'"),
+        (["out/"], [], {"out/l/": "data"}, "is not among"),
+        (["out/"], [], {"out/l": "data", "out/m": "out/l/.env"}, "neither an output nor was sent"),
+        (["part/new"], [], {"part/new": "part"}, "neither an output nor was sent"),
+        *(
+            (["a"], [], {"a": target}, "neither an output nor was sent")
+            for target in ("secret", "data/.env", "part", "", ".", "..", "/etc", "data/../secret")
+        ),
+    ],
+)
+def test_a_forged_list_changes_nothing(project, outputs, names, links, reason):
+    before = state(project.parent)
+    with pytest.raises(MalformedResult, match=reason):
+        deliver(outputs, names, links)
+    assert state(project.parent) == before
+
+
+@pytest.mark.parametrize("listing", [b"", b"\xff", b"[" * 9000, b'{"programs": [], "links": {"a": 1}}'])
+def test_an_invalid_listing_is_refused(listing):
+    with pytest.raises(MalformedResult, match="list of its links"):
+        deliver(["a"], ["a"], listing=listing)
+
+
+def test_code_returns_to_a_folder_unless_that_lies_in_a_package():
+    for _ in range(2):
+        assert list(deliver(["made/"], ["made/__init__.py"])) == ["made/__init__.py"]
+    with pytest.raises(MalformedResult, match="Python could import"):
+        deliver(["made/part/"], ["made/part/__init__.py"])
+
+
+def test_a_returned_link_leads_no_later_write_or_hidden_upload():
+    deliver(["out/", "b/"], [], {"out": "data", "b/l": "data"})
+    with pytest.raises(InvalidOption, match="behind the relative link"):
+        DeclaredOutputs(["out/a"], Path.cwd())
+    assert sent("whole://out", "whole://b") == ["b/l/a", "out/a"]
+    with pytest.raises(CannotTravel, match="hidden"):
+        sent("whole://out/.env")
+    deliver(["out/"], ["out/a"])
+    assert (Path("data/a").read_text(), Path("out/a").read_text()) == ("data/a", "new")
+
+
+def test_a_whole_folder_keeps_its_repository_and_stays_in_the_project(tmp_path):
+    Path("data/.git").mkdir()
+    assert sent("whole://data") == ["data/.env", "data/a"]
+    Path("out/l").symlink_to(tmp_path)
+    with pytest.raises(CannotTravel, match="leaves its folder"):
+        sent("whole://out")
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        (".", "is the current folder"),
+        ("out/../", "is the current folder"),
+        ("../b", "outside the current folder"),
+        ("a\n", "printable"),
+        (".git/hooks/pre-commit", "repository"),
+        ("clone/", "holds a repository"),
+        (".noria-result", "Noria itself"),
+        ("env/lib/a.pth", "Python environment"),
+        ("lib/", "a part of sys.path"),
+        ("tools/", "a part of PATH"),
+        ("tools", "a part of PATH"),
+        ("code/", "the running script"),
+        ("home/.ssh/", "settings in the home folder"),
+        ("out", "is a folder here"),
+        ("a/b", "writable folder"),
+        ("new/b", "needs as a folder"),
+    ],
+)
+def test_an_unsafe_declaration_is_refused(project, monkeypatch, name, reason):
+    for folder in ("clone/.git", "env/conda-meta"):
+        Path(folder).mkdir(parents=True)
+    monkeypatch.syspath_prepend(project / "lib/python")
+    monkeypatch.setenv("PATH", str(project / "tools/bin"))
+    monkeypatch.setenv("HOME", str(project / "home"))
+    monkeypatch.setattr(sys.modules["__main__"], "__file__", "code/main.py", raising=False)
+    assert DeclaredOutputs(["lib/python/b.py", "x/", "x/y"], project).names == ("lib/python/b.py", "x/")
+    with pytest.raises(InvalidOption, match=reason):
+        DeclaredOutputs([name, "new"], project)
+
+
+@pytest.mark.parametrize("step", ["sync_descriptor", "is_open_for_writing"])
+def test_a_full_disk_leaves_the_old_outputs_until_it_has_room(project, monkeypatch, step):
+    before = state(project)
+    seen = []
+
+    def fill_up(_):
+        seen.append({name: each for name, each in state(project).items() if ".noria-" not in name})
+        if len(seen) == 2:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(delivery, step, fill_up)
+    monkeypatch.setattr(output, "RETRY_SECONDS", 0)
+    with pytest.warns(MachineTrouble, match="is full"):
+        deliver(["a", "out/"], ["a", "out/new"])
+    assert seen == [before] * 4
+    assert state(project).keys() == before.keys() - {"out/old"} | {"out/new"}
+    assert Path("a").read_text() == "new"
+
+
+@pytest.mark.parametrize("name", ["", "/a", "../a", "a/..", "a/./b", "a//b", ".noria-up-1/a", "a\0"])
+def test_a_miner_refuses_an_abnormal_path(name):
+    with pytest.raises(InvalidCall):
+        pack_header(msgspec.structs.replace(CALL, outputs=(name,)))
+
+
+def test_peers_of_the_previous_release_get_no_outputs():
+    assert b"outputs" not in pack_header(msgspec.structs.replace(CALL, outputs=()))
+    assert "lacks outputs" in software_lack({"": False}, CALL)
+    assert "too old for outputs" in upgrade_advice(CALL, "Object contains unknown field `outputs`")[0]
+    old = an_agent().offer
+    assert MIRROR in need_of(CALL, [old]).features
+    assert "too old for outputs" in " ".join(place_of(old, math.inf, 1).lacks(CALL))
+
+
+def test_the_worker_knows_the_name_of_the_appendix():
+    assert APPENDIX == appendix.NAME
