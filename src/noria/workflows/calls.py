@@ -1,0 +1,163 @@
+"""Plans the call of one job: its order, its files and its limits."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from snakemake.io import is_flagged
+
+from noria.client.files.snapshot import RESERVED
+from noria.native.calls import KEPT_PATHS_MAX
+from noria.workflows.errors import RuleRefused
+from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, sendable
+from noria.workflows.listing import LostFiles, is_inside, list_project
+from noria.workflows.orders import UNLISTED, JobOrder, Listed
+from noria.workflows.software import collation, environment_file
+from noria.workflows.steps import output_name, plan_step, product_name
+
+RUNNER_BYTES: Final = 256 << 20
+"""A jail's own processes count towards a call's memory, but a rule's ``mem_mb`` does not allow for them."""
+GPU_RESOURCES: Final = ("gpu", "gpus", "nvidia_gpu")
+WHOLE: Final = "whole://"
+
+
+@dataclass(frozen=True, slots=True)
+class JobCall:
+    """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`."""
+
+    options: dict[str, Any]
+    order: JobOrder
+    moved: list[tuple[str, Path]]
+
+
+def members_of(job: Any) -> list[Any]:
+    """Return the jobs of a group in the order of their steps, or a single job alone."""
+    return [one for layer in _layers(job) for one in layer]
+
+
+def _layers(job: Any) -> list[list[Any]]:
+    return [list(layer) for layer in job.toposorted] if job.is_group() else [[job]]
+
+
+class CallPlanner:
+    """Plans the calls of one run, whose jobs get the `declared` variables and the `shared` paths.
+
+    `unlisted` collects the visible folders that jobs could not list.
+    """
+
+    def __init__(self, dag: Any, declared: Collection[str], shared: Collection[str], lost: LostFiles) -> None:
+        self.unlisted: set[str] = set()
+        self._shared = {normal_name(name.removeprefix(WHOLE)) for name in shared}
+        self._dag = dag
+        self._declared = declared
+        self._lost = lost
+        self._collation = collation()
+        self._job_count = -1
+        self._makers: dict[str, tuple[Any, bool]] = {}
+        """The job that makes each file, and whether the file is temporary."""
+        self._written_folders: set[str] = set()
+
+    def plan(self, job: Any) -> JobCall:
+        """Return a job's call, or raise `RuleRefused`."""
+        self._note_products()
+        members = members_of(job)
+        planned = {one: plan_step(one, self._declared) for one in members}
+        environments = set(map(environment_file, members))
+        if len(environments) > 1:
+            raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
+        environment = environments.pop()
+        products = {name for each in planned.values() for name in each.step["products"]}
+        cached = {name for each in planned.values() for name in each.cached}
+        inputs = {normal_name(file) for one in members for file in one.input} - products - cached
+        outputs = [file for one in members for file in one.output if not is_flagged(file, "pipe")]
+        inputs |= {
+            normal_name(file) for file in outputs if is_flagged(file, "update") and Path(file).exists()
+        }
+        words = [word for each in planned.values() for word in each.words]
+        named = named_paths(words, [name for each in planned.values() for name in each.sources], inputs)
+        sent = inputs | sendable(named, lambda name: name not in products and self._is_steady(name))
+        # Such a rule sees only its input on this machine too.
+        is_minimal = all(str(one.rule.shadow_depth).endswith("minimal") for one in members)
+        order = JobOrder(
+            layers=[[planned[one].step for one in layer] for layer in _layers(job)],
+            listing=[] if is_minimal else self._listing(named, sent, products),
+            expected=sorted(named.outside - cached),
+            collation=self._collation,
+            has_conda=environment is not None,
+        )
+        moved = {name for name in sent if name.partition("/")[0] in RESERVED}
+        logs = [product_name(file) for one in members for file in one.log]
+        options = _limits(job) | {
+            "conda": environment,
+            "files": [self._entry(name) for name in sorted(sent - moved)],
+            "outputs": [*map(output_name, outputs), *logs],
+            "keep_on_failure": logs[:KEPT_PATHS_MAX],
+        }
+        return JobCall(options, order, [(name, Path(name)) for name in sorted(moved)])
+
+    def _listing(self, named: NamedPaths, sent: set[str], products: set[str]) -> list[Listed]:
+        """Return the paths that a job lacks, or raise `RuleRefused` if it names an unlisted folder."""
+        whole = sent | self._shared
+        listing = self._lost.listing(products)
+        for row in list_project([*sent, *products, *named.listed], products):
+            name, size, _, _ = row
+            if size == UNLISTED and not whole.isdisjoint(map(str, (name, *Path(name).parents))):
+                continue
+            if size == UNLISTED and name in named.listed:
+                raise RuleRefused(
+                    f"it names the folder {name!r}, which has too many files to show without sending them: "
+                    "add that to the rule's input or to --noria-files, or make the rule local"
+                )
+            if size == UNLISTED and not is_hidden(name):
+                self.unlisted.add(name)
+            listing.append(row)
+        return listing
+
+    def _note_products(self) -> None:
+        """Learn what the jobs write. Only a checkpoint adds jobs."""
+        if len(self._dag.jobs) == self._job_count:
+            return
+        self._job_count = len(self._dag.jobs)
+        for job in self._dag.jobs:
+            for file in job.products():
+                name = normal_name(file)
+                self._makers[name] = job, is_flagged(file, "temp")
+                self._written_folders.update(map(str, Path(name).parents))
+
+    def _is_steady(self, name: str) -> bool:
+        """Return whether a path is up to date, and no job of this run will change or remove it."""
+        if name in self._written_folders or self._lost.holds(name):
+            return False
+        for path in (name, *map(str, Path(name).parents)):
+            job, is_temporary = self._makers.get(path, (None, False))
+            if is_temporary or (job and self._dag.needrun(job) and not self._dag.finished(job)):
+                return False
+        return True
+
+    def _entry(self, name: str) -> str:
+        """Return a path's entry in ``files=``. Only what a rule makes or names takes hidden files."""
+        is_whole = is_inside(name) and (is_hidden(name) or (name in self._makers and os.path.isdir(name)))  # noqa: PTH112
+        # The dot keeps a name such as ``~a`` or ``hf://a`` literal.
+        return WHOLE + name if is_whole else os.path.join(".", name)  # noqa: PTH118
+
+
+def _limits(job: Any) -> dict[str, Any]:
+    resources = job.resources
+    limits: dict[str, Any] = {"cores_per_call": max(job.threads, 1)}
+    if megabytes := _number(resources, "mem_mb"):
+        limits["memory"] = (megabytes << 20) + RUNNER_BYTES
+    if minutes := _number(resources, "runtime"):
+        limits["time_limit"] = 60 * minutes
+    limits["gpus"] = max(_number(resources, name) for name in GPU_RESOURCES)
+    return limits
+
+
+def _number(resources: Any, name: str) -> int:
+    value = resources.get(name) or 0
+    if not str(value).isdecimal():
+        raise RuleRefused(f"its resource {name} must be a whole number, not {value!r:.40}")
+    return int(value)

@@ -1,0 +1,195 @@
+"""The executor that Snakemake's scheduler uses: one `NativeExecutor`, and one view of it for each job."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+from snakemake_interface_common.exceptions import WorkflowError
+from snakemake_interface_executor_plugins.executors.base import AbstractExecutor, SubmittedJobInfo
+from snakemake_interface_executor_plugins.settings import SharedFSUsage
+
+from noria.client.files.errors import FileNotSent, FileNotWritten
+from noria.native.client.executor import NativeExecutor
+from noria.native.client.future import NativeFuture
+from noria.native.jail.worker import LOST
+from noria.primitives.errors import Error
+from noria.work.results.decode import printable
+from noria.workflows.calls import CallPlanner, members_of
+from noria.workflows.guest import run_job, some
+from noria.workflows.listing import LostFiles
+from noria.workflows.orders import JobReport
+from noria.workflows.results import clear_products, place_logs, reason_of, write_benchmark
+from noria.workflows.software import imported_packages, locale_variables, uses_conda
+
+ON_THIS_MACHINE: Final = frozenset(
+    {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
+)
+"""Outputs arrive on this disk, so Snakemake must check, protect and store them as it does a local job's."""
+UNLISTED_FOLDERS: Final = (
+    "jobs do not see all that lies in {names}, because the project has so many files. A rule that looks "
+    "there for an undeclared file may miss it: declare such files"
+)
+NOT_RETURNED: Final = (
+    "{rule} has written {names}, which does not return: add it to the rule's output if you or a local rule "
+    "need it"
+)
+
+
+class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
+    """Runs a workflow's jobs as native calls. The job on the network opens with the first of them."""
+
+    def __init__(self, workflow: Any, logger: Any) -> None:
+        super().__init__(workflow, logger)
+        if workflow.remote_execution_settings.immediate_submit:
+            raise WorkflowError("Noria has no --immediate-submit: use `noria job submit snakemake ...`")
+        workflow.storage_settings.shared_fs_usage = ON_THIS_MACHINE
+        _prepare_local_conda(workflow)
+        self._secrets = dict(workflow.spawned_job_args_factory.envvars())
+        for name in workflow.spawned_job_args_factory.get_storage_provider_envvars():
+            # Only this machine reaches a storage.
+            self._secrets.pop(name)
+        self._lost = LostFiles()
+        declared = {*self._secrets, *locale_variables()}
+        self._planner = CallPlanner(self.dag, declared, _listed(workflow.executor_settings.files), self._lost)
+        self._native: NativeExecutor | None = None
+        # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
+        self._reporter = ThreadPoolExecutor(1, "noria-rules")
+        self._is_cancelled = False
+        self._warned: set[str] = set()
+
+    def run_job(self, job: Any) -> None:
+        """Start a job, or report why it cannot run."""
+        native = self._opened()
+        info = SubmittedJobInfo(job)
+        self.report_job_submission(info)
+        try:
+            self.workflow.async_run(clear_products(members_of(job)))
+            # After a crash, Snakemake then distrusts any output that has already arrived.
+            job.register()
+            call = self._planner.plan(job)
+            future = native.options(**call.options).submit(run_job, call.order, call.moved)
+        except Exception as error:
+            self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
+            return
+        if names := sorted(self._planner.unlisted):
+            self._warn_once("", UNLISTED_FOLDERS.format(names=some(names)))
+        future.add_done_callback(lambda _: self._report_later(info, future))
+
+    def shutdown(self) -> None:
+        """Close the job. Snakemake has waited for all that it wants."""
+        self.cancel()
+
+    def cancel(self) -> None:
+        """Stop the calls, and close the job."""
+        self._is_cancelled = True
+        if self._native is not None:
+            self._native.shutdown(cancel_futures=True, stop_running=True)
+        self._reporter.shutdown(wait=False, cancel_futures=True)
+
+    def handle_job_success(self, job: Any) -> None:
+        """Do nothing, since the outputs are in place."""
+
+    def handle_job_error(self, job: Any) -> None:
+        """Do nothing, since the logs are in place."""
+
+    def _opened(self) -> NativeExecutor:
+        if self._native is None:
+            try:
+                self._native = _open(self.workflow, self._secrets)
+            except (Error, OSError, ValueError) as error:
+                raise WorkflowError(f"Noria cannot start: {error}") from None
+            # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
+            warnings.filterwarnings("ignore", category=FileNotSent)
+            warnings.filterwarnings("ignore", category=FileNotWritten)
+        return self._native
+
+    def _report_later(self, info: SubmittedJobInfo, future: NativeFuture[Any]) -> None:
+        # The reporter refuses work after `cancel`.
+        with suppress(RuntimeError):
+            if not self._is_cancelled:
+                self._reporter.submit(self._report, info, future)
+
+    def _report(self, info: SubmittedJobInfo, future: NativeFuture[Any]) -> None:
+        """Tell the scheduler of a call's end. It waits for ever otherwise, so no error may escape."""
+        try:
+            self._finish(info, future)
+        except Exception as error:
+            self.workflow.scheduler.executor_error_callback(
+                WorkflowError(f"Noria cannot finish {info.job.name}: {reason_of(error)}")
+            )
+
+    def _finish(self, info: SubmittedJobInfo, future: NativeFuture[Any]) -> None:
+        members = members_of(info.job)
+        error = future.exception()
+        with suppress(Error, RuntimeError, OSError):
+            lines = printable(future.log).splitlines()
+            sys.stderr.writelines(f"{line}\n" for line in lines if line and not line.startswith(LOST))
+        if error is not None:
+            ends = place_logs(members, future.kept) if future.kept else []
+            self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
+            return
+        measures, undeclared = msgspec.convert(future.result(), JobReport)
+        for job, own in zip(members, measures, strict=True):
+            if job.benchmark:
+                write_benchmark(job, own)
+        if not all(job.is_shadow for job in members) and (names := self._lost.add(undeclared)):
+            self._warn_once(info.job.name, NOT_RETURNED.format(rule=info.job.name, names=some(names)))
+        self.report_job_success(info)
+
+    def _warn_once(self, topic: str, message: str) -> None:
+        if topic not in self._warned:
+            self._warned.add(topic)
+            self.logger.warning(f"noria: {message}")
+
+    def _fail(self, info: SubmittedJobInfo, message: str) -> None:
+        self.logger.error(printable(message))
+        self.report_job_error(info)
+
+
+def _open(workflow: Any, secrets: dict[str, str]) -> NativeExecutor:
+    settings = workflow.executor_settings
+    options: dict[str, Any] = {
+        "files": _listed(settings.files),
+        "packages": [*imported_packages(workflow), *_listed(settings.packages)],
+        "connect": _listed(settings.connect) or None,
+        "env": {name: value for name, value in locale_variables().items() if name not in secrets},
+        "secrets": secrets,
+        "mirror": True,
+        "logs": False,
+        "progress": False,
+    }
+    if not settings.local:
+        miners = _listed(settings.miners) or None
+        labels = _listed(settings.labels) or None
+        return NativeExecutor(settings.budget, miners=miners, labels=labels, title="snakemake", **options)
+    if settings.budget or settings.miners or settings.labels:
+        raise ValueError("--noria-local takes no budget, miners or labels: remove one of them")
+    return NativeExecutor.local(**options)
+
+
+def _listed(text: str | None) -> list[str]:
+    return [entry.strip() for entry in (text or "").split(",") if entry.strip()]
+
+
+def _prepare_local_conda(workflow: Any) -> None:
+    """Let local rules run without a conda program, unless one has an environment of its own."""
+    if not uses_conda(workflow):
+        return
+    if shutil.which("conda"):
+        # The graph knows only the environments of local rules, and nothing else would create them.
+        workflow.dag.create_conda_envs()
+        return
+    # Snakemake would ask conda for this folder before any local rule, such as `all`.
+    workflow.deployment_settings.conda_base_path = workflow.deployment_settings.conda_base_path or "/"
+    for job in workflow.dag.needrun_jobs():
+        if job.is_local and job.conda_env_spec:
+            raise WorkflowError(
+                f"the local rule {job.name} has a conda environment, but this machine has no conda: install "
+                "that, or let the rule run on Noria, with --noria-connect if it downloads"
+            )

@@ -1,0 +1,159 @@
+"""Chooses a job's files: its input, and the project's files that it very likely reads without declaring them.
+
+A wrong guess costs an upload or a failure that names the missing file, but never changes a result.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from noria.workflows.listing import is_inside
+
+INDEX_SUFFIXES: Final = (
+    ".fai",
+    ".gzi",
+    ".bai",
+    ".csi",
+    ".crai",
+    ".tbi",
+    ".idx",
+    ".dict",
+    ".shx",
+    ".dbf",
+    ".prj",
+)
+CODE_SUFFIXES: Final = (".py", ".R", ".r", ".Rmd", ".sh", ".jl", ".pl", ".pm", ".awk", ".rs")
+WORD: Final = re.compile(r"""[^\s"'`=,;:|&<>(){}\x00]+""")
+QUOTED: Final = re.compile(r""""([^"\n\x00]+)"|'([^'\n\x00]+)'""")
+PATTERN: Final = re.compile(r"(?=.*[*?])(?=.*[./])(?=.*\w)")
+"""A word with a wildcard that is more than an operator."""
+MATCHES_MAX: Final = 1000
+CODE_BYTES_MAX: Final = 1 << 20
+PATH_LENGTH_MAX: Final = 1024
+
+
+@dataclass(slots=True)
+class NamedPaths:
+    """The normal paths that a job's code names, and that exist on this machine.
+
+    Attributes
+    ----------
+    files, folders
+        Those in the project, and the code beside its scripts.
+    listed
+        The project's folders that it may list, because a word or a pattern names them.
+    outside
+        The others. They are not sent, because they may be the machine's own, or a data set that it offers.
+    """
+
+    files: set[str] = field(default_factory=set)
+    folders: set[str] = field(default_factory=set)
+    listed: set[str] = field(default_factory=set)
+    outside: set[str] = field(default_factory=set)
+
+
+def normal_name(path: object) -> str:
+    """Return a path's normal form, which is relative if it lies in the working folder."""
+    return os.path.normpath(str(path)).removeprefix(f"{Path.cwd()}/")
+
+
+def is_hidden(name: str) -> bool:
+    """Return whether a normal path is hidden, or lies in a hidden folder."""
+    return any(part.startswith(".") and part != ".." for part in name.split("/"))
+
+
+def words_of(command: str) -> set[str]:
+    """Return what may be a path in a shell's text."""
+    return {*WORD.findall(command), *quoted_in(command)}
+
+
+def quoted_in(source: str) -> set[str]:
+    """Return the quoted strings of a program."""
+    return {double or single for double, single in QUOTED.findall(source)}
+
+
+def named_paths(words: Iterable[str], scripts: Iterable[str], inputs: Iterable[str]) -> NamedPaths:
+    """Return the paths that `words` name, the code near these and `scripts`, and the indexes of `inputs`."""
+    named = NamedPaths()
+    words = set(words)
+    for word in words:
+        _add_word(named, word)
+    for name in inputs:
+        stems = {name, str(Path(name).with_suffix(""))} if Path(name).name not in ("", "..") else ()
+        indexes = (stem + suffix for stem in stems for suffix in INDEX_SUFFIXES)
+        named.files.update(filter(os.path.isfile, indexes))
+    code = {*map(normal_name, scripts), *(name for name in named.files if name.endswith(CODE_SUFFIXES))}
+    for name in code:
+        folder = Path(name).parent
+        named.files.update([name, *_code_in(folder.absolute())])
+        for word in quoted_in(read_code(Path(name))):
+            _add_word(named, word)
+            _add_word(named, str(folder / word))
+    return named
+
+
+def read_code(path: Path) -> str:
+    """Return the start of a source file; nothing if it cannot be read."""
+    with suppress(OSError), path.open(errors="replace") as file:
+        return file.read(CODE_BYTES_MAX)
+    return ""
+
+
+def sendable(named: NamedPaths, is_steady: Callable[[str], bool]) -> set[str]:
+    """Return the named files and folders that may travel. `is_steady` tells that no job will change one."""
+    return {name for name in named.files | named.folders if not is_hidden(name) and is_steady(name)}
+
+
+def _add_word(named: NamedPaths, word: str) -> None:
+    if len(word) > PATH_LENGTH_MAX or not word.isprintable():
+        return
+    word = re.sub(r"\A(~|\$HOME)(?=/)", lambda _: str(Path.home()), word)
+    for path in _matches(word):
+        name = normal_name(path)
+        if not is_inside(name):
+            # A word such as /run/ is more often a pattern of awk or sed.
+            if name.strip("/").count("/"):
+                named.outside.add(name)
+        elif os.path.isfile(name):  # noqa: PTH113 - it never raises
+            named.files.add(name)
+        else:
+            named.listed.add(name)
+            # A bare word, such as data, too often means something else.
+            if path == word and "/" in word:
+                named.folders.add(name)
+        if path != word and PATTERN.match(word):
+            named.listed.add(str(Path(name).parent))
+
+
+def _matches(word: str) -> list[str]:
+    """Return the paths that a word names: itself, its pattern's matches, or the files with its prefix."""
+    if os.path.exists(word):  # noqa: PTH110 - it never raises
+        return [word]
+    if PATTERN.match(word):
+        return list(islice(glob.iglob(word), MATCHES_MAX))  # noqa: PTH207
+    if "/" in word.strip("/") and not word.endswith("/"):
+        return list(islice(glob.iglob(f"{glob.escape(word)}.*"), MATCHES_MAX))  # noqa: PTH207
+    return []
+
+
+@lru_cache(256)
+def _code_in(folder: Path) -> tuple[str, ...]:
+    """Return the source files in a script's folder, and in the packages there."""
+    return tuple(map(normal_name, islice(_walk_code(folder), MATCHES_MAX)))
+
+
+def _walk_code(folder: Path) -> Iterator[Path]:
+    for path in sorted(folder.glob("[!.]*")):
+        if path.suffix in CODE_SUFFIXES and path.is_file():
+            yield path
+        elif not path.is_symlink() and os.path.isfile(path / "__init__.py"):  # noqa: PTH113
+            yield from _walk_code(path)

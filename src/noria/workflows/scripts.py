@@ -1,0 +1,179 @@
+"""Turns ``script:``, ``wrapper:`` and ``run:`` into files and commands, without a second Snakemake.
+
+That would read the Snakefile again among other files, and could come to other parameters.
+"""
+
+from __future__ import annotations
+
+import inspect
+import io
+import os
+import re
+import shlex
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from types import CodeType, FunctionType, SimpleNamespace
+from typing import Any, Final
+
+import cloudpickle
+from cloudpickle.cloudpickle import _class_reduce
+from snakemake import script as languages
+from snakemake.shell import shell
+from snakemake.sourcecache import SourceCache
+from snakemake.utils import format as format_like_snakemake
+from snakemake.workflow import Workflow
+
+from noria.workflows.errors import RuleRefused
+from noria.workflows.guest import PYTHON_VARIABLE, SEARCH_VARIABLE
+
+LANGUAGES: Final = {
+    "python": languages.PythonScript,
+    "r": languages.RScript,
+    "rmarkdown": languages.RMarkdown,
+    "julia": languages.JuliaScript,
+    "rust": languages.RustScript,
+    "bash": languages.BashScript,
+    "xonsh": languages.XonshScript,
+    "hy": languages.HyScript,
+}
+SEARCH_PATHS: Final = re.compile(r"sys\.path\.extend\(\[.*?\]\);(?=import pickle;)")
+PACKAGE_FOLDERS: Final = f"__import__('os').environ['{SEARCH_VARIABLE}'].split(':')"
+FORMAT_FIELD: Final = re.compile(r"\{(\w+)")
+RUNNER: Final = f"""\
+import pickle, sys
+sys.path.extend({PACKAGE_FOLDERS})
+with open(sys.argv[1], "rb") as file:
+    sys.path[:0] = pickle.load(file)
+    function, arguments, variables, (executable, prefix, suffix) = pickle.load(file)
+from snakemake.shell import shell
+shell.executable(executable)
+shell._process_prefix, shell._process_suffix = prefix, suffix
+function.__globals__.update(variables)
+function(**arguments)
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class RuleCommand:
+    """A shell's `text`, the `scripts` that it starts, and the `paths` of the sources that these need.
+
+    `source` and `shell_text` are the user's own code, in another language and in the shell's.
+    """
+
+    text: str
+    scripts: Mapping[str, bytes]
+    source: str = ""
+    shell_text: str = ""
+    paths: tuple[str, ...] = ()
+
+
+def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleCommand:
+    """Return a script with Snakemake's own preamble. `given` has the arguments of Snakemake's ``script``."""
+    cache = SourceCache(given["sourcecache_path"], given["runtime_sourcecache_path"])
+    path = str(path) if isinstance(path, Path) else path
+    found = languages.get_source(path, cache, given["basedir"], given["wildcards"], given["params"])
+    file, source, language, is_local, _ = found
+    if language not in LANGUAGES:
+        raise RuleRefused(f"Snakemake knows no language for the script {file.get_filename()!r}: rename it")
+    known = {**given, "path": file, "cache_path": None, "source": source, "is_local": is_local}
+    known["input_"] = given["input"]
+    names = list(inspect.signature(languages.ScriptBase).parameters)
+    script = LANGUAGES[language](**{name: known[name] for name in names})
+    paths = (file.get_path_or_uri(secret_free=True),) if is_local else ()
+    preamble = script.get_preamble()
+    if isinstance(script, languages.PythonScript):
+        folders = [*(str(Path(one).absolute().parent) for one in paths), *_own_folders()]
+        extension = f"sys.path.extend({PACKAGE_FOLDERS} + {folders!r});"
+        preamble = SEARCH_PATHS.sub(lambda _: extension, preamble, count=1)
+    content = io.BytesIO()
+    script.write_script(preamble, content)
+    name = f"{stem}.{file.get_filename()}"
+    text = _start_of(script, language, str(Path(name).absolute()))
+    return RuleCommand(text, {name: content.getvalue()}, source, source * (language == "bash"), paths)
+
+
+def _start_of(script: Any, language: str, name: str) -> str:
+    """Return the command with which Snakemake would start a script's file."""
+    if language == "python":
+        return f'"${PYTHON_VARIABLE}" {shlex.quote(name)}'
+    texts = []
+    script._execute_cmd = lambda text, **fields: texts.append(format_like_snakemake(text, **fields))
+    script.execute_script(name)
+    return str(texts[0])
+
+
+def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any]) -> RuleCommand:
+    """Return a ``run:`` block with the values that its globals have in this process."""
+    texts = list(_texts(function, set()))
+    # `shell` finds the names in its text among the globals of its caller.
+    fields = {name for text in texts for name in FORMAT_FIELD.findall(text)} - arguments.keys()
+    variables = {name: function.__globals__[name] for name in fields & function.__globals__.keys()}
+    settings = shell_name(shell.get_executable()), shell._process_prefix, shell._process_suffix
+    content = io.BytesIO()
+    cloudpickle.dump(_own_folders(), content)
+    try:
+        _BlockPickler(content).dump((function, dict(arguments), variables, settings))
+    except Exception as error:
+        raise RuleRefused(
+            f"its run: block uses a value that cannot leave this process ({error}): pass what it needs as "
+            "params, or make the rule local"
+        ) from error
+    scripts = {f"{stem}.py": RUNNER.encode(), f"{stem}.pickle": content.getvalue()}
+    text = f'"${PYTHON_VARIABLE}" {stem}.py {stem}.pickle'
+    values = [value for value in variables.values() if isinstance(value, str)]
+    return RuleCommand(text, scripts, "", "\n".join(texts + values), tuple(_own_modules()))
+
+
+def shell_name(path: str | None) -> str:
+    """Return the name by which a jail finds a shell, wherever this machine has it."""
+    return Path(path or "sh").name
+
+
+class _BlockPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Copies a Snakefile's code, and of the workflow itself only the facts that blocks often read."""
+
+    def reducer_override(self, value: object) -> Any:
+        if isinstance(value, Workflow):
+            return SimpleNamespace, (), {"basedir": value.basedir, "config": value.config}
+        if type(value).__module__ in ("snakemake.rules", "snakemake.checkpoints", "snakemake.jobs"):
+            raise TypeError("rules or checkpoints")
+        # Snakemake runs a Snakefile in the namespace of its own module, where a jail would find nothing.
+        if isinstance(value, FunctionType | type) and value.__module__ not in sys.modules:
+            return _class_reduce(value) if isinstance(value, type) else self._dynamic_function_reduce(value)
+        return super().reducer_override(value)
+
+
+def _texts(function: FunctionType, seen: set[FunctionType]) -> Iterator[str]:
+    """Yield the strings of a block and of the Snakefile's functions that it calls, with their globals'."""
+    seen.add(function)
+    pending = [function.__code__]
+    while pending:
+        code = pending.pop()
+        pending += [one for one in code.co_consts if isinstance(one, CodeType)]
+        for value in [*code.co_consts, *map(function.__globals__.get, code.co_names)]:
+            if isinstance(value, str):
+                yield value
+            elif isinstance(value, FunctionType) and value not in seen and _is_beside(value, function):
+                yield from _texts(value, seen)
+
+
+def _is_beside(helper: FunctionType, function: FunctionType) -> bool:
+    return helper.__globals__ is function.__globals__
+
+
+def _own_folders() -> list[str]:
+    """Return the project's folders on `sys.path`, to which Snakemake adds those of the Snakefiles."""
+    folders = (Path(os.path.abspath(one)) for one in sys.path)  # noqa: PTH100 - it keeps links
+    inside = (one for one in folders if one.is_relative_to(Path.cwd()))
+    return [str(one) for one in inside if not one.is_relative_to(sys.prefix)]
+
+
+def _own_modules() -> Iterator[str]:
+    """Yield the files of the project's modules that the Snakefile has imported."""
+    current = f"{Path.cwd()}/"
+    for module in list(sys.modules.values()):
+        file = getattr(module, "__dict__", {}).get("__file__")
+        if isinstance(file, str) and file.startswith(current) and not file.startswith(sys.prefix):
+            yield file

@@ -1,0 +1,99 @@
+"""The software of a workflow's jobs: their conda environments, Python packages and locale."""
+
+from __future__ import annotations
+
+import hashlib
+import locale
+import os
+import re
+from pathlib import Path
+from typing import Any, Final
+
+from snakemake.deployment.conda import CondaEnvFileSpec
+from snakemake.sourcecache import LocalSourceFile
+from snakemake_interface_executor_plugins.settings import DeploymentMethod
+
+from noria.native.client.installed import providers
+from noria.primitives.disk.files import write_atomically
+from noria.workflows.errors import RuleRefused
+from noria.workflows.inputs import read_code
+from noria.workflows.listing import STATE
+
+IMPORT: Final = re.compile(r"^\s*(?:from\s+(\w+)|import\s+([\w., ]+))", re.MULTILINE)
+YAML_SUFFIXES: Final = [".yaml", ".yml"]
+PIN_SUFFIX: Final = ".linux-64.pin.txt"
+
+
+def uses_conda(workflow: Any) -> bool:
+    """Return whether the rules' ``conda:`` files apply."""
+    return DeploymentMethod.CONDA in workflow.deployment_settings.deployment_method
+
+
+def environment_file(job: Any) -> Path | None:
+    """Return the file of a job's conda environment, or its pin file. Raise `RuleRefused` if it has none."""
+    workflow = job.dag.workflow
+    if not uses_conda(workflow) or not (spec := job.conda_env_spec):
+        return None
+    if not isinstance(spec, CondaEnvFileSpec):
+        raise RuleRefused("its conda: names an environment of this machine: name a .yaml file in its place")
+    cache = workflow.sourcecache
+    if cache.exists(spec.file.replace_suffix(YAML_SUFFIXES, ".post-deploy.sh")):
+        raise RuleRefused("its environment has a post-deploy script, which miners do not run: use packages")
+    pins = spec.file.replace_suffix(YAML_SUFFIXES, PIN_SUFFIX)
+    file = pins if cache.exists(pins) else spec.file
+    if isinstance(file, LocalSourceFile):
+        return Path(file.get_path_or_uri(secret_free=True))
+    # A lock lies beside its file, so that of a wrapper or a module from a server needs a lasting copy.
+    content = Path(cache.get_path(file)).read_bytes()
+    copy = STATE / "environments" / f"{hashlib.sha256(content).hexdigest()[:16]}-{file.get_filename()}"
+    if not copy.exists():
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        write_atomically(copy, content, sync="nothing")
+    return copy
+
+
+def imported_packages(workflow: Any) -> list[str]:
+    """Return the installed modules that the workflow's Python scripts and ``run:`` blocks may import."""
+    names: set[str] = set()
+    pending: list[Path] = []
+    for rule in workflow.rules:
+        if workflow.is_local(rule) or rule.shellcmd:
+            continue
+        if rule.wrapper or str(rule.script).endswith(".py"):
+            names.add("snakemake")
+            if rule.script and not (uses_conda(workflow) and rule.conda_env):
+                pending.append(Path(rule.basedir.join(str(rule.script)).get_path_or_uri(secret_free=True)))
+        elif not rule.script and not rule.notebook:
+            names.update(("snakemake", "cloudpickle"))
+            pending += [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
+    seen: set[Path] = set()
+    while pending:
+        path = pending.pop()
+        if path not in seen:
+            seen.add(path)
+            imported = _imports(read_code(path))
+            names |= imported
+            pending += filter(Path.is_file, (path.with_name(f"{name}.py") for name in imported))
+    return sorted(name for name in names - {"noria"} if providers(name))
+
+
+def _imports(source: str) -> set[str]:
+    lists = (one or many for one, many in IMPORT.findall(source))
+    names = (re.split(r"[. ]", name.strip())[0] for text in lists for name in text.split(","))
+    return set(filter(str.isidentifier, names))
+
+
+def locale_variables() -> dict[str, str]:
+    """Return the variables by which the user's programs sort and format."""
+    return {name: value for name, value in os.environ.items() if name == "LANG" or name.startswith("LC_")}
+
+
+def collation() -> str:
+    """Return the locale by which the user's programs sort; nothing if they sort by code points."""
+    before = locale.setlocale(locale.LC_COLLATE)
+    try:
+        name = locale.setlocale(locale.LC_COLLATE, "")
+    except locale.Error:
+        return ""
+    locale.setlocale(locale.LC_COLLATE, before)
+    return "" if name.partition(".")[0] in ("C", "POSIX") else name

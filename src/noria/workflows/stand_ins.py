@@ -1,0 +1,129 @@
+"""Lays stand-ins in a jail, and tells which of them were used. See ``inotify(7)``.
+
+A stand-in is a sparse file. Listings, patterns and tests of existence or size thus give the same answers as
+on the user's machine, in any language. This module runs in the jail, with only the standard library.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import struct
+from contextlib import suppress
+from typing import Final
+
+from noria.workflows.orders import UNLISTED, Listed
+
+ACCESS: Final = 0x1
+MODIFY: Final = 0x2
+CLOSE_NOWRITE: Final = 0x10
+DELETE_SELF: Final = 0x400
+MOVE_SELF: Final = 0x800
+ONESHOT: Final = 0x80000000
+FILE_EVENTS: Final = ACCESS | MODIFY | CLOSE_NOWRITE | DELETE_SELF | MOVE_SELF | ONESHOT
+"""Only a file's first event matters: a program that replaces a file may then read it."""
+EVENT: Final = "iIII"
+"""The events of files have no names. A queue that has overflowed ends with a negative number."""
+UNREADABLE: Final = 0o300
+"""The mode of an unlisted folder, so that a program fails to list it, and does not find it empty."""
+HEAD_BYTES: Final = 64
+
+
+class StandIns:
+    """The stand-ins of one call, in its working folder."""
+
+    def __init__(self) -> None:
+        self._library = ctypes.CDLL(None, use_errno=True)
+        self._events = self._checked(self._library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+        self._watched: dict[int, str] = {}
+        self._files: dict[str, os.stat_result] = {}
+        self._closed: dict[str, int] = {}
+
+    def lay(self, listing: list[Listed]) -> None:
+        """Create each listed path that does not exist."""
+        for name, size, mode, time_ns in listing:
+            # A file that a job has left may have the name of a folder here, or the reverse.
+            with suppress(FileExistsError, NotADirectoryError):
+                os.makedirs(os.path.dirname(name) or ".", exist_ok=True)
+                if size >= 0:
+                    self._lay_file(name, size, mode, time_ns)
+                else:
+                    os.mkdir(name)
+        for name, size, _, _ in listing:
+            if size == UNLISTED:
+                self._closed[name] = os.stat(name).st_mode
+                os.chmod(name, UNREADABLE)
+
+    def used(self) -> list[str]:
+        """Return the stand-ins whose content has mattered."""
+        first = self._first_events()
+        return sorted(name for name in self._files if self._is_used(name, first.get(name, 0)))
+
+    def remove(self) -> None:
+        """Stop watching, and remove the files that no step has replaced."""
+        os.close(self._events)
+        for name, mode in self._closed.items():
+            with suppress(OSError):
+                os.chmod(name, mode)
+        for name, laid in self._files.items():
+            with suppress(OSError):
+                now = os.lstat(name)
+                if (now.st_ino, now.st_mtime_ns) == (laid.st_ino, laid.st_mtime_ns):
+                    os.unlink(name)
+
+    def _lay_file(self, name: str, size: int, mode: int, time_ns: int) -> None:
+        handle = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode | 0o600)
+        try:
+            os.ftruncate(handle, size)
+            os.utime(handle, ns=(time_ns, time_ns))
+            self._files[name] = os.fstat(handle)
+        finally:
+            os.close(handle)
+        # An empty file needs no watch, because its stand-in has the true content.
+        if size:
+            events = ctypes.c_uint32(FILE_EVENTS)
+            number = self._library.inotify_add_watch(self._events, os.fsencode(name), events)
+            self._watched[self._checked(number)] = name
+
+    def _checked(self, result: int) -> int:
+        if result < 0:
+            reason = os.strerror(ctypes.get_errno())
+            raise RuntimeError(
+                f"its machine cannot watch for undeclared inputs ({reason}): ask the owner to raise "
+                "fs.inotify.max_user_watches and fs.inotify.max_user_instances"
+            )
+        return result
+
+    def _first_events(self) -> dict[str, int]:
+        first: dict[str, int] = {}
+        with suppress(BlockingIOError):
+            while data := os.read(self._events, 1 << 16):
+                for number, mask, _, _ in struct.iter_unpack(EVENT, data):
+                    if number < 0:
+                        raise RuntimeError("it has used more undeclared files than its machine can note")
+                    if mask & FILE_EVENTS:
+                        first.setdefault(self._watched[number], mask)
+        return first
+
+    def _is_used(self, name: str, event: int) -> bool:
+        laid = self._files[name]
+        if not laid.st_size or event & DELETE_SELF:
+            return False
+        if event & MODIFY:
+            return _begins_with_hole(name, laid.st_size)
+        try:
+            now = os.lstat(name)
+        except OSError:
+            # It has moved with its folder.
+            return True
+        return bool(event) or now.st_nlink > 1
+
+
+def _begins_with_hole(name: str, size: int) -> bool:
+    """Return whether a written stand-in was appended to, and not replaced."""
+    count = min(size, HEAD_BYTES)
+    try:
+        with open(name, "rb") as file:
+            return file.read(count) == bytes(count)
+    except OSError:
+        return False

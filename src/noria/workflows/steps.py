@@ -1,0 +1,210 @@
+"""Turns a rule's job into the commands and variables that Snakemake would run on this machine."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+import shlex
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from types import FunctionType
+from typing import Any, Final
+
+from snakemake import wrapper as wrappers
+from snakemake.common import RULEFUNC_CONTEXT_MARKER
+from snakemake.common.tbdstring import TBDString
+from snakemake.io import is_flagged
+from snakemake.script import script
+from snakemake.shell import MAX_ARG_LEN, shell
+from snakemake.sourcecache import SourceFile
+from snakemake.utils import format as format_like_snakemake
+from snakemake_interface_executor_plugins.settings import DeploymentMethod
+
+from noria.workflows.errors import RuleRefused
+from noria.workflows.inputs import normal_name, quoted_in, words_of
+from noria.workflows.listing import STATE, is_inside
+from noria.workflows.orders import RuleStep
+from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
+
+THREAD_VARIABLES: Final = tuple(
+    f"{library}_THREADS"
+    for library in ("OMP_NUM", "GOTO_NUM", "OPENBLAS_NUM", "MKL_NUM", "VECLIB_MAXIMUM", "NUMEXPR_NUM")
+)
+SCRATCH_VARIABLES: Final = ("TMPDIR", "TMP", "TEMPDIR", "TEMP")
+MACHINES_VARIABLES: Final = re.compile(
+    r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|\w*PATH|CONDA_\w+|CUDA_\w+|NORIA_\w+"
+)
+"""These describe a machine, so each has its own."""
+VARIABLE: Final = re.compile(r"""(?:\$\{?|(?:environ(?:\.get)?|getenv|ENV)[\[(]\s*["'])([A-Za-z_]\w*)""")
+CACHED: Final = f"{STATE}/sources"
+"""A jail's name for Snakemake's cache of sources, into which ``workflow.source_path`` points."""
+LOCAL: Final = "make the rule local with `localrule: True`"
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedStep:
+    """A rule's step, with the `words` that may name files, its `sources`, and the `cached` files in it."""
+
+    step: RuleStep
+    words: set[str]
+    sources: list[str]
+    cached: list[str]
+
+
+def plan_step(job: Any, declared: Collection[str]) -> PlannedStep:
+    """Plan a job that is no group. It gets the `declared` variables. Raise `RuleRefused` if it may differ."""
+    _refuse_unsupported(job)
+    cached: dict[str, str] = {}
+    arguments = _arguments(job, cached)
+    repeats = range(job.benchmark_repeats or 1) if job.benchmark else [None]
+    stem = f".snakemake/scripts/job{job.jobid}"
+    commands = [_command(job, f"{stem}-{one or 0}", arguments | {"bench_iteration": one}) for one in repeats]
+    name = shell_name(arguments["resources"].get("shell_exec") or shell.get_executable())
+    scripts = {path: content for one in commands for path, content in one.scripts.items()}
+    scripts |= {name: Path(path).read_bytes() for name, path in cached.items()}
+    logs = list(map(product_name, job.log))
+    texts = []
+    for index, command in enumerate(commands):
+        text = f"{shell._get_process_prefix(name)} {command.text} {shell._process_suffix}".strip()
+        if len(text.encode()) > MAX_ARG_LEN:
+            scripts[f"{stem}-{index}.sh"] = text.encode()
+            text = f"{shlex.quote(name)} {stem}-{index}.sh"
+        texts.append(text)
+    step = RuleStep(
+        shell=name,
+        commands=texts,
+        scripts=scripts,
+        env=_variables(job.threads, arguments["resources"].get("tmpdir") or "/tmp"),
+        products=[*map(product_name, job.output), *logs],
+        touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
+        pipes=[product_name(file) for file in job.output if is_flagged(file, "pipe")],
+    )
+    first = commands[0]
+    parameters = list(_strings(arguments["params"]))
+    shell_text = "\n".join([shell._process_prefix or "", first.shell_text])
+    _refuse_variables(f"{shell_text}\n{first.source}", {*declared, *step["env"]})
+    words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
+    return PlannedStep(step, words, list(first.paths), list(map(normal_name, cached.values())))
+
+
+def output_name(file: Any) -> str:
+    """Return an output's entry in ``outputs=``, where a folder ends with a slash."""
+    return product_name(file) + "/" * bool(file.is_directory)
+
+
+def product_name(path: object) -> str:
+    """Return the name under which an output or a log returns, or raise `RuleRefused`."""
+    name = normal_name(path)
+    if not is_inside(name):
+        raise RuleRefused(
+            f"it writes {name!r}, but only files below the working folder return: write it there, or {LOCAL}"
+        )
+    return name
+
+
+def _refuse_unsupported(job: Any) -> None:
+    methods = job.dag.workflow.deployment_settings.deployment_method
+    has_conda = DeploymentMethod.CONDA in methods and job.conda_env_spec
+    if job.container_img_url and (DeploymentMethod.APPTAINER in methods or not has_conda):
+        raise RuleRefused(
+            "it names a container, which a jail cannot start: use a conda: file, and only --sdm conda"
+        )
+    if job.env_modules and (DeploymentMethod.ENV_MODULES in methods or not has_conda):
+        raise RuleRefused(
+            "it names envmodules, which a jail cannot load: use a conda: file, and only --sdm conda"
+        )
+    if job.is_notebook or job.is_cwl:
+        raise RuleRefused(f"Noria runs no notebook: or cwl: rules: use script: or papermill, or {LOCAL}")
+    if job.is_service:
+        raise RuleRefused(f"Noria runs no service() outputs: {LOCAL}, like those that use it")
+    if any(file.is_storage and not file.storage_object.retrieve for file in (*job.input, *job.output)):
+        raise RuleRefused(f"it reads or writes a storage itself: drop retrieve=False, or {LOCAL}")
+
+
+def _refuse_variables(code: str, known: Collection[str]) -> None:
+    for name in VARIABLE.findall(code):
+        if name in os.environ and name not in known and not MACHINES_VARIABLES.fullmatch(name):
+            raise RuleRefused(
+                f"it reads the variable {name}, which jobs do not get: pass --envvars {name}, or unset it"
+            )
+
+
+def _variables(threads: int, scratch: str) -> dict[str, str]:
+    return dict.fromkeys(THREAD_VARIABLES, str(threads)) | dict.fromkeys(SCRATCH_VARIABLES, scratch)
+
+
+def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:
+    """Return what Snakemake passes to a rule's function. Note the `cached` sources by their names there."""
+    workflow = job.dag.workflow
+    cache = workflow.sourcecache
+
+    def in_jail(value: Any) -> Any:
+        if isinstance(value, TBDString):
+            # Snakemake leaves only tmpdir to the machine that runs a job.
+            return "/tmp"
+        for index, root in enumerate((cache.runtime_cache_path, cache.cache_path)):
+            if isinstance(value, str) and value.startswith(f"{root}/"):
+                name = f"{CACHED}/{index}{value.removeprefix(str(root))}"
+                cached[name] = str(value)
+                return name
+        return value
+
+    def mapped(values: Any) -> Any:
+        return type(values)(toclone=values, custom_map=in_jail)
+
+    names = inspect.signature(job.rule.run_func).parameters
+    return dict.fromkeys(names) | {
+        "input": mapped(job.input._plainstrings()),
+        "output": job.output._plainstrings(),
+        "params": mapped(job.params),
+        "wildcards": job.wildcards,
+        "threads": job.threads,
+        "resources": mapped(job.resources),
+        "log": job.log._plainstrings(),
+        "rule": job.rule.name,
+        "jobid": job.jobid,
+        "is_shell": job.is_shell,
+        "basedir": job.rule.basedir,
+        "sourcecache_path": cache.cache_path,
+        "runtime_sourcecache_path": cache.runtime_cache_path,
+        RULEFUNC_CONTEXT_MARKER: True,
+    }
+
+
+def _command(job: Any, stem: str, arguments: Mapping[str, Any]) -> RuleCommand:
+    """Call the rule's function, but record what it would run. Its text thus sees the same names as ever."""
+    function = job.rule.run_func
+    if job.is_norun:
+        return RuleCommand("true", {})
+    if job.is_run:
+        return block_command(stem, function, arguments)
+    recorded: list[RuleCommand] = []
+
+    def record_shell(text: str, **fields: Any) -> None:
+        command = format_like_snakemake(text, stepout=2, **fields)
+        recorded.append(RuleCommand(command, {}, shell_text=command))
+
+    def record_script(*values: Any) -> None:
+        given = inspect.signature(script).bind(*values).arguments
+        recorded.append(script_command(stem, given["path"], given))
+
+    def record_wrapper(*values: Any) -> None:
+        given = inspect.signature(wrappers.wrapper).bind(*values).arguments
+        file = wrappers.get_script(given["path"], job.dag.workflow.sourcecache, prefix=given["prefix"])
+        if not isinstance(file, SourceFile):
+            raise RuleRefused(f"this machine cannot fetch the wrapper {given['path']!r}: check its name")
+        recorded.append(script_command(stem, file, given | {"basedir": "", "runtime_paths": None}))
+
+    recorders = {"shell": record_shell, "script": record_script, "wrapper": record_wrapper}
+    FunctionType(function.__code__, function.__globals__ | recorders)(**arguments)
+    return recorded[0]
+
+
+def _strings(value: object) -> Iterator[str]:
+    if isinstance(value, str | Path):
+        yield str(value)
+    elif isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _strings(item)

@@ -1,0 +1,45 @@
+"""`snakemake --executor noria`. Snakemake imports this at every start, so it imports Noria late."""
+
+# Snakemake reads the fields' types, which therefore must not be postponed.
+from dataclasses import dataclass, field
+from typing import Any
+
+from snakemake_interface_executor_plugins.executors.base import AbstractExecutor
+from snakemake_interface_executor_plugins.settings import CommonSettings, ExecutorSettingsBase
+
+
+def _text(help_text: str, metavar: str) -> Any:
+    return field(default=None, metadata={"help": help_text, "metavar": metavar, "type": str})
+
+
+@dataclass
+class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
+    """The options that begin with ``--noria-``. Commas separate the entries of a list."""
+
+    local: bool = field(default=False, metadata={"help": "Use this machine's jail, free of charge."})
+    budget: str | None = _text("The most that the run may cost, such as '500 NOR'.", "AMOUNT")
+    miners: str | None = _text("Use only these machines.", "NAME,...")
+    labels: str | None = _text("Use only machines with all these labels.", "LABEL,...")
+    connect: str | None = _text("The servers that rules may reach.", "HOST[:PORT],...")
+    files: str | None = _text("Files and folders that every job gets beside its input.", "PATH,...")
+    packages: str | None = _text("Installed Python packages that jobs get beside the imported.", "NAME,...")
+
+
+common_settings = CommonSettings(
+    non_local_exec=True,
+    # Otherwise Snakemake would create each conda environment on this machine.
+    implies_no_shared_fs=True,
+    job_deploy_sources=False,
+    can_transfer_local_files=True,
+    auto_deploy_default_storage_provider=False,
+)
+
+
+class Executor(AbstractExecutor):  # type: ignore[misc]
+    """Stands for `noria.workflows.executor.RuleExecutor`, which calling this class returns."""
+
+    def __new__(cls, workflow: Any, logger: Any) -> Any:
+        """Return the real executor."""
+        from noria.workflows.executor import RuleExecutor
+
+        return RuleExecutor(workflow, logger)

@@ -1,0 +1,2 @@
+def scaled(number, config):
+    return number * config["factor"]

@@ -1,0 +1,203 @@
+"""`snakemake --executor noria` gives Snakemake's own files, or fails and says why."""
+
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.native.conda.channel import Channel
+from tests.native.jails import require_jail
+from tests.node.networks import wait_for
+from tests.workflows.running import (
+    IN_JAIL,
+    SECONDS,
+    SNAKEMAKE,
+    environment_for,
+    many_kinds,
+    project_with,
+    snakemake,
+    tree_of,
+)
+
+
+@pytest.fixture(autouse=True)
+def _jail():
+    require_jail()
+
+
+def test_snakemakes_start_imports_nothing_of_noria():
+    code = "import sys, snakemake_executor_plugin_noria; sys.exit('noria' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
+@pytest.mark.long
+def test_many_kinds_of_rules_give_snakemakes_own_files(tmp_path):
+    own, ours = many_kinds(tmp_path / "own"), many_kinds(tmp_path / "ours")
+    for folder, words in (own, ["--cores", "2"]), (ours, IN_JAIL):
+        done = snakemake(folder, *words)
+        assert done.returncode == 0, done.stdout
+    assert tree_of(ours) == tree_of(own)
+    assert (ours / "out/summary.txt").read_text() == "a 9 count.py\nb 3 count.py\n78 a b\n"
+
+
+DIFFERING = """
+    rule reads:
+        output: "reads"
+        shell: "cat $(echo terces | rev).txt > {output} || true"
+    rule appends:
+        output: "appends"
+        shell: "echo more >> $(echo terces | rev).txt; touch {output}"
+    rule lists_hidden:
+        output: "lists_hidden"
+        shell: "ls $(echo etavirp. | rev) > {output}"
+    rule leaves_index:
+        output: "reads.bam"
+        shell: "echo reads > {output}; echo index > {output}.bai"
+    rule needs_index:
+        input: "reads.bam"
+        output: "needs_index"
+        shell: "if [ -e {input}.bai ]; then cat {input}.bai; fi > {output}"
+    rule outside:
+        output: "outside"
+        shell: "(ls ../far/*.txt || true) | wc -l > {output}"
+    rule variable:
+        output: "variable"
+        shell: "echo ${{RULE_WORD:-none}} > {output}"
+    rule writes_outside:
+        output: "../elsewhere"
+        shell: "touch {output}"
+    rule contained:
+        output: "contained"
+        container: "docker://debian"
+        shell: "touch {output}"
+    rule modules:
+        output: "modules"
+        envmodules: "bio/tool"
+        shell: "touch {output}"
+    rule introspects:
+        output: "introspects"
+        run:
+            print(rules.reads.output)
+    rule fails:
+        output: "fails"
+        log: "logs/fails.log"
+        shell: "echo half > {output}; echo the reason > {log}; echo on stderr >&2; exit 3"
+    rule forgets:
+        output: "forgets"
+        shell: "true"
+"""
+REASONS = {
+    "reads": "it uses 'secret.txt', which it does not declare",
+    "appends": "it uses 'secret.txt', which it does not declare",
+    "lists_hidden": "its command exited with status 2",
+    "needs_index": "it uses 'reads.bam.bai', which",
+    "outside": "it names '../far/a.txt', which its machine lacks",
+    "variable": "it reads the variable RULE_WORD",
+    "writes_outside": "it writes '../elsewhere'",
+    "contained": "it names a container",
+    "modules": "it names envmodules",
+    "introspects": "its run: block uses a value that cannot leave",
+    "forgets": "it has not made its output 'forgets'",
+    "fails": "its command exited with status 3\nThe end of logs/fails.log:\n| the reason",
+}
+
+
+@pytest.mark.long
+def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
+    files = {"secret.txt": "content\n", ".private/key": "key\n", "../far/a.txt": "far\n"}
+    folder = project_with(tmp_path, DIFFERING, files)
+    done = snakemake(folder, *REASONS, *IN_JAIL, "--keep-going")
+    assert done.returncode == 1
+    for rule, reason in REASONS.items():
+        assert f"{rule}: {reason}" in done.stdout.replace(" failed on Noria", ""), done.stdout
+        assert not (folder / rule).exists()
+    assert "leaves_index has written 'reads.bam.bai', which does not return" in done.stdout
+    assert "on stderr" in done.stdout
+    assert "Traceback" not in done.stdout
+    assert (folder / "logs/fails.log").read_text() == "the reason\n"
+    assert (folder / "secret.txt").read_text() == "content\n"
+
+    done = snakemake(folder, "reads", "needs_index", *IN_JAIL, "--keep-going", "--noria-files", "secret.txt")
+    assert (folder / "reads").read_text() == "content\n"
+    assert REASONS["needs_index"] in done.stdout
+
+
+WITH_CONDA = """
+    rule all:
+        input: "solved", "pinned", "scripted", "wrapped"
+    rule solved:
+        output: "solved"
+        conda: "envs/solved.yaml"
+        shell: "tool > {output}"
+    rule pinned:
+        output: "pinned"
+        conda: "envs/pinned.yaml"
+        shell: "tool > {output}"
+    rule scripted:
+        output: "scripted"
+        conda: "envs/solved.yaml"
+        script: "wrapper/wrapper.py"
+    rule wrapped:
+        output: "wrapped"
+        wrapper: "file:wrapper"
+"""
+
+
+@pytest.mark.long
+def test_conda_files_and_their_pins_apply_without_a_conda_program(tmp_path):
+    environment = "channels: [tiny]\ndependencies: [tool]\n"
+    with Channel(tmp_path) as channel:
+        old = channel.add("tool", "1.0").removeprefix("tiny")
+        channel.add("tool", "2.0")
+        files = dict.fromkeys(
+            ["envs/solved.yaml", "envs/pinned.yaml", "wrapper/environment.yaml"], environment
+        )
+        files["envs/pinned.linux-64.pin.txt"] = f"@EXPLICIT\n{channel.url}{old}\n"
+        files["wrapper/wrapper.py"] = (
+            "from snakemake.shell import shell\nshell('tool > {snakemake.output}')\n"
+        )
+        folder = project_with(tmp_path, WITH_CONDA, files)
+        done = snakemake(folder, *IN_JAIL, "--sdm", "conda", NORIA_CONDA_CHANNELS=channel.option)
+    assert done.returncode == 0, done.stdout
+    texts = [(folder / name).read_text() for name in ("pinned", "solved", "scripted", "wrapped")]
+    assert texts == ["tool 1.0\n", *["tool 2.0\n"] * 3]
+
+
+SLOW = """
+    rule slow:
+        output: "slow"
+        params: seconds=config["seconds"]
+        shell: "echo half > {output}; sleep {params.seconds}; echo whole >> {output}"
+"""
+
+
+def sleepers(seconds: str) -> list[Path]:
+    def is_sleeper(path: Path) -> bool:
+        try:
+            return path.read_bytes() == f"sleep\0{seconds}\0".encode()
+        except OSError:
+            return False
+
+    return list(filter(is_sleeper, Path("/proc").glob("[0-9]*/cmdline")))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_an_interrupted_run_stops_its_calls_and_the_next_is_right(tmp_path, number):
+    folder = project_with(tmp_path, SLOW, {"slow": "an old result\n"})
+    seconds = f"271.{number}"
+    command = [*SNAKEMAKE, *IN_JAIL, "--force", "--config", f"seconds={seconds}"]
+    with subprocess.Popen(command, cwd=folder, env=environment_for(folder)) as process:
+        try:
+            wait_for("the call", lambda: sleepers(seconds), SECONDS)
+            process.send_signal(number)
+            assert process.wait(60) != 0
+        finally:
+            process.kill()
+    wait_for("its end", lambda: not sleepers(seconds), 60)
+    assert not (folder / "slow").exists()
+    assert snakemake(folder, "--unlock", "--config", "seconds=0").returncode == 0
+    assert snakemake(folder, *IN_JAIL, "--config", "seconds=0").returncode == 0
+    assert (folder / "slow").read_text() == "half\nwhole\n"
