@@ -113,6 +113,18 @@ def test_a_function_replaces_a_folder_whose_old_files_go_to_the_backups():
     assert sorted(path.read_text() for path in Backups(Path.cwd()).kept.iterdir()) == ["mine", "mine too"]
 
 
+def test_a_call_writes_to_the_absolute_path_of_an_output_that_exists():
+    def append(path):
+        with path.open("a") as file:
+            file.write("x")
+
+    path = Path("a").absolute()
+    with local() as executor:
+        for _ in range(2):
+            executor.options(outputs=[path]).submit(append, path).result(120)
+    assert path.read_text() == "xx"
+
+
 def test_a_link_to_another_disk_is_followed(tmp_path):
     (tmp_path / "far/away").mkdir(parents=True)
     Path("res").symlink_to(tmp_path / "far/away")

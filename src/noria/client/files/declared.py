@@ -57,6 +57,10 @@ class DeclaredOutputs:
             raise InvalidOption("outputs", f"has at most {OUTPUTS_MAX:,} paths: name their folder")
         self.locate()
 
+    def covers(self, name: str) -> bool:
+        """Return whether a normal, relative path is an output, or lies in one."""
+        return name in self.names or any(f"{step}/" in self.names for step in steps_of(name))
+
     def locate(self) -> dict[str, Path]:
         """Return where each output lies now, with no link among its folders, or raise `InvalidOption`."""
         script = getattr(sys.modules.get("__main__"), "__file__", None) or "."

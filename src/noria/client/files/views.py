@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Hashable, Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass
@@ -52,9 +53,12 @@ class ViewFiles(ExecutorFiles):
         self, parent: ExecutorFiles, files: Iterable[AnyPath] | None, outputs: Iterable[AnyPath] | None
     ) -> None:
         vars(self).update(vars(parent))
+        self._path_names = copy(self._path_names)
         if outputs is not None:
             declared = DeclaredOutputs(outputs, self._base)
             self.declared = declared if declared.names else None
+            usual = self.places.covers if self.places else declared.covers
+            self._path_names.is_written = declared.covers if declared.names else usual
         if files is not None:
             self._add(files)
         self._folders = {str(path) for name, path in self._located().items() if name.endswith("/")}
@@ -73,7 +77,6 @@ class ViewFiles(ExecutorFiles):
             raise InvalidOption("files", "cannot add to the folder of use_folder(): put the files in there")
         # The links that this view's calls need, and the user's consent to them, concern no other call.
         self.outside = self.outside.copy()
-        self._path_names = copy(self._path_names)
         self._path_names.outside = self.outside
         whole = [name for name in names if isinstance(name, str) and name.startswith(WHOLE_SCHEME)]
         plain = [name for name in filterfalse(is_hidden_entry, names) if name not in set(whole)]
@@ -84,7 +87,9 @@ class ViewFiles(ExecutorFiles):
         self._hidden = self._hidden.extended(patterns, (self._base / name for name in wholes))
 
     def _is_result_folder(self, path: Path) -> bool:
-        return super()._is_result_folder(path) or self._is_unsent(str(path.parent.resolve() / path.name))
+        is_folder = bool(self._folders) and os.path.isdir(path)  # noqa: PTH112 - it never raises
+        is_output = is_folder and self._is_unsent(str(path.parent.resolve() / path.name))
+        return is_output or super()._is_result_folder(path)
 
     def _is_unsent(self, real: str) -> bool:
         # Otherwise the files of an earlier run would return among the new ones.
