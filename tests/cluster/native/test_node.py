@@ -12,6 +12,7 @@ from noria.cluster.agent.service import Agent
 from noria.cluster.messages import Offer
 from noria.cluster.native.lending import NativeLoan, lend
 from noria.cluster.native.messages import NATIVE
+from noria.native.conda.locks import conda_need
 from noria.native.connections.policy import ConnectionPolicy
 from noria.native.outputs import split_output
 from noria.primitives.types import NOR
@@ -19,6 +20,7 @@ from tests.cli.command import assert_one_line_error, noria
 from tests.cluster.harness import until
 from tests.cluster.native.world import GIB, greeter
 from tests.market.miner.world import declined
+from tests.native.conda.channel import Channel
 from tests.native.gpus.conftest import hardware  # noqa: F401
 from tests.native.hired_node import USER, a_node, hire
 from tests.native.jails import require_jail
@@ -102,3 +104,33 @@ async def test_a_node_s_offer_needs_both_lists_and_the_agent_connects_with_its_o
 
 def test_an_agent_lends_no_gpu_without_consent_to_native_code():
     assert_one_line_error(noria("agent", "--ticket", "ticket", "--gpus", "all"), 2, "need --native")
+
+
+@pytest.mark.soak
+async def test_a_node_offers_its_conda_channels_on_an_agent_without_any_option(tmp_path):
+    require_jail()
+    with (
+        Channel(tmp_path / "channel") as channel,
+        lend(NativeLoan(), Offer("lab", 1, GIB, frozenset()), tmp_path) as lent,
+    ):
+        lock = (channel.add("hello"),)
+        other = (lock[0].replace("tiny", "other"),)
+        async with (
+            asyncio.timeout(120),
+            a_node(tmp_path, agents=0, agents_only=True, native_conda=channel.option) as (
+                node,
+                miner,
+                question,
+            ),
+            an_agent(node, tmp_path, *lent),
+        ):
+            await vouch(TransactionSender(node.access, miner.key), USER.address, True)
+            offers = [await miner.ask(replace(question, command=conda_need(each))) for each in (other, lock)]
+            assert [offer.has_command for offer in offers] == [False, True]
+            boss = await hire(node, miner)
+            units = [call(boss, n, command=("hello",), conda=each) for n, each in enumerate((other, lock))]
+            assert await boss.order(*units, voucher=10 * NOR) == [(0, "machine")]
+            while not boss.results:
+                assert not boss.failures
+                await boss.collect(100)
+    assert split_output(boss.results[1].output)[0] == b"hello 1.0\n"

@@ -1,5 +1,6 @@
 """What a client does differently in a driver's jail, and what the wrapper does before the script starts."""
 
+import sys
 from contextlib import closing
 
 import pytest
@@ -10,10 +11,12 @@ from noria.bindings.market.views import read_job
 from noria.market.requester import inside
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.market.requester.journal import JobJournal
+from noria.native.client.conda import lock_of
 from noria.native.driver import client, terms
 from noria.native.driver.account import make_grant
 from noria.network.errors import DialFailed
 from noria.network.member_names import member_address
+from noria.primitives.errors import InvalidOption
 from noria.primitives.types import NOR
 from tests.native.driver.group_chain import HOST, OTHER, WALLET, GroupChain, Submitted
 
@@ -88,3 +91,12 @@ async def test_a_start_needs_the_purse_and_closes_the_jobs_of_the_last_one(tmp_p
     with closing(JobJournal()) as journal:
         await client.close_old_jobs(chain, key, journal)
     assert [(await read_job(chain, job)).state >= JobState.CLOSING for job in jobs] == [True, False]
+
+
+@pytest.mark.usefixtures("in_driver")
+def test_a_script_without_a_conda_lock_is_told_how_to_make_one(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "yaml", None)
+    (tmp_path / "env.yml").write_text("dependencies: [r-base]\n")
+    for option in tmp_path / "env.yml", ["r-base"]:
+        with pytest.raises(InvalidOption, match="noria conda lock --gpus FILE"):
+            lock_of(option, has_gpus=True)

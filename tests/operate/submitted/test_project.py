@@ -209,6 +209,7 @@ def test_conda_makes_and_sends_the_lock_and_gives_its_variables(tmp_path: Path, 
     base = tmp_path / "project"
     text = "channels: [tiny]\ndependencies: [python]\nvariables: {A: file, B: file}\n"
     project(base, {"env.yml": text, ".gitignore": "*.lock"})
+    monkeypatch.chdir(base)
     with Channel(tmp_path / "channel") as channel:
         line = channel.add("python")
         monkeypatch.setenv("NORIA_CONDA_CHANNELS", channel.option)

@@ -12,7 +12,6 @@ from typing import Final
 
 from noria.client.files.details import details_of
 from noria.client.files.hidden import HiddenNames, is_hidden_entry
-from noria.client.files.output import expanded
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
@@ -122,7 +121,7 @@ def read_project(
     """
     places_of(base)
     variables = parse_variables(env)
-    environment = LockedEnvironment() if conda is None else _lock(base, conda)
+    environment = LockedEnvironment() if conda is None else _lock(conda)
     variables = dict(environment.variables) | variables
     try:
         tree, left_out = _list(base, files)
@@ -166,11 +165,11 @@ def some_names(names: Sequence[str]) -> str:
     return ", ".join(name[:200] for name in names[:NAMES_SHOWN]) + more
 
 
-def _lock(base: Path, name: str) -> LockedEnvironment:
+def _lock(name: str) -> LockedEnvironment:
     if not name:
         raise BadArgument("--conda names no file: name one, or remove the option")
     try:
-        return conda_option.CondaLocks().environment(conda_option.source_of(base / expanded(name)))
+        return conda_option.CondaLocks().environment(conda_option.source_of(name))
     except InvalidOption as error:
         raise BadArgument(error.for_flag()) from None
 

@@ -21,7 +21,7 @@ from noria.native.client.conda.lock_files import (
     write_lock,
 )
 from noria.native.client.conda.recipes import Recipe, RecipeError, read_text, recipe_of_list, recipe_of_text
-from noria.native.client.conda.solving import SolveTarget, solve, stated_lock
+from noria.native.client.conda.solving import SolveTarget, refuse_in_script, solve, stated_lock
 from noria.native.client.limits import NativeCallOptions
 from noria.native.conda.channels import own_subdir
 from noria.native.conda.locks import SUBDIRS
@@ -139,7 +139,12 @@ class CondaLocks:
         origin, stored = read_lock(place) or (None, LockedEnvironment())
         if origin is not None and origin.text == text_digest:
             return stored
-        recipe = recipe_of_text(file.text, target.subdir)
+        try:
+            recipe = recipe_of_text(file.text, target.subdir)
+        except RecipeError:
+            # A script's jail usually lacks PyYAML, and installing that would not help.
+            refuse_in_script(target)
+            raise
         if lock := stated_lock(recipe):
             return LockedEnvironment(lock)
         is_current = origin is not None and origin.recipe == recipe.digest

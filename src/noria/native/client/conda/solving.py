@@ -72,14 +72,19 @@ def stated_lock(recipe: Recipe) -> tuple[str, ...]:
     return _lock(hashes) if all(len(each) == 64 for each in hashes.values()) else ()
 
 
-def solve(recipe: Recipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
-    """Return a new lock, or raise `RecipeError`. `subject` names the recipe in the lines of progress."""
+def refuse_in_script(target: SolveTarget) -> None:
+    """Raise `RecipeError` in a submitted script, which reaches no channel."""
     if current_grant() is not None:
         flag = " --gpus" if target.has_gpus else ""
         raise RecipeError(
             "has no current lock, and a submitted script cannot solve: list the packages in a file, run "
             f"`noria conda lock{flag} FILE`, and send the file and its lock with the script"
         )
+
+
+def solve(recipe: Recipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
+    """Return a new lock, or raise `RecipeError`. `subject` names the recipe in the lines of progress."""
+    refuse_in_script(target)
     if not has_rattler():
         raise RecipeError(f"has no current lock, and solving needs py-rattler: {INSTALL_EXTRA}")
     names = ChannelNames()
