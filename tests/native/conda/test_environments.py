@@ -186,6 +186,7 @@ def test_a_script_reaches_nothing_but_its_own_prefix(tmp_path, channel, bench):
             echo evil 2> /dev/null >> $file && echo "wrote $file"
         done > report
         (echo > /dev/tcp/127.0.0.1/{urlsplit(channel.url).port}) 2> /dev/null && echo connected >> report
+        grep " /packages/[at][^ ]* [^ ]* rw" /proc/mounts >> report
         echo "secret=$SECRET" >> report
         echo 'echo changed' >> shared
         mkfifo pipe; ln -s {outside} folder; ln -s {outside}/pipe link
