@@ -14,7 +14,7 @@ from noria.client.job.settings import JobOptions
 from noria.client.network_executor import Executor
 from noria.client.program_executor import ProgramExecutor
 from noria.client.providers.local_network import NoNode
-from noria.market.requester.status import transfer_note
+from noria.market.requester.status import preparation_note, transfer_note
 from noria.primitives.errors import BadArgument, InvalidOption
 from noria.primitives.formatting import count_of
 
@@ -83,6 +83,6 @@ def stage_of(job: JobHandle) -> str:
     view = job.view()
     if view.state != "running":
         return view.state
-    if note := transfer_note(view):
+    if note := transfer_note(view) or preparation_note(view):
         return note
     return count_of(sum(assignment.state == "ready" for assignment in view.assignments), "miner")

@@ -151,8 +151,8 @@ class CommandMap:
                     self.has_left = True
                     return
                 finished = self._total - len(self._open)
-                stage = stage_of(executor.job) if hasattr(executor, "job") else "this machine"
-                progress.update(finished, f"{finished:,} of {self._total:,}", stage)
+                stage = stage_of(executor.job) if hasattr(executor, "job") else executor.stats().note
+                progress.update(finished, f"{finished:,} of {self._total:,}", stage or "this machine")
         if self._halt.cause:
             self._halt.unbegun += len(self.due)
 

@@ -219,6 +219,8 @@ class JobView(msgspec.Struct, frozen=True):
         The progress of the transfers in each direction; None if there is none.
     promised
         The most that miners may collect under the job's former numbers, after a reorganisation.
+    note
+        What a started call on this machine waits for. A miner's note is in its assignment.
     """
 
     state: str
@@ -270,6 +272,7 @@ class JobView(msgspec.Struct, frozen=True):
     held_back: int = 0
     waits: tuple[WaitView, ...] = ()
     retried: int = 0
+    note: str = ""
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -329,12 +332,18 @@ def progress_note(view: JobView) -> str:
         return "drawing miners"
     if view.state in ("new", "opening"):
         return "opening the job"
-    if note := transfer_note(view):
+    if note := transfer_note(view) or preparation_note(view):
         return note
     if view.state == "running" and not view.done:
         notes = {assignment.note for assignment in view.assignments if assignment.note}
         return notes.pop() if notes else "waiting for the first result"
     return ""
+
+
+def preparation_note(view: JobView) -> str:
+    """Return what a started native call waits for, such as an installation; empty if none waits."""
+    notes = (each.note for each in view.assignments if view.is_native and each.running)
+    return view.note or next(filter(None, notes), "")
 
 
 def transfer_note(view: JobView) -> str:

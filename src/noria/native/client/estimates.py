@@ -38,6 +38,12 @@ def compare_in_jail(
             "its requests twice: choose a sample for which that does no harm",
             CallRetried,
         )
+    if native.limits.conda:
+        warn_of_job(
+            f"outside the jail, {name_of(fn)} gets this machine's programs and variables, and not those of "
+            "conda: to compare equal ones, start Python in that environment",
+            RuntimeWarning,
+        )
     trial = _for_this_machine(native)
     workers = calls_at_once(trial.limits, None)
     # With one worker, each call meets the caches that the earlier ones have filled, as in a long map.

@@ -289,7 +289,9 @@ class LocalJob:
             spool.unlink(missing_ok=True)
 
     def view(self) -> JobView:
-        """Return the counts of units and fuel."""
+        """Return the counts of units and fuel, and what a started call waits for."""
+        with self._changed:
+            runs = [self._live[unit].run for unit in self._running]
         return JobView(
             state="local" if self._end is None else "closed",
             requester="",
@@ -302,6 +304,7 @@ class LocalJob:
             waiting=len(self._live),
             fuel=self._fuel,
             seconds=(self._end or time.monotonic()) - self._start,
+            note=next((run.note for run in runs if run is not None and run.note), ""),
         )
 
     def top_up(self, amount: int) -> None:

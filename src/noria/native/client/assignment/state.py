@@ -323,6 +323,9 @@ class NativeAssignment:
                 waits = self.outbox.lacks_room
             attempt.queued_seconds = attempt.queued_seconds + seconds if waits else 0.0
             limit_seconds = attempt.unit.call.seconds + SETUP_SECONDS
+            if attempt.unit.call.conda:
+                # A machine's limit for an environment is apart from that for the wheels.
+                limit_seconds += SETUP_SECONDS
             if self.machine.has_agents:
                 limit_seconds = AGENT_ATTEMPTS * limit_seconds + AGENT_WAIT_SECONDS
             if attempt.ran_seconds > limit_seconds:

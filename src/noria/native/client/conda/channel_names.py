@@ -65,4 +65,9 @@ class ChannelNames:
 
 def shown(mention: str) -> str:
     """Quote a URL without its password or token."""
-    return f"{re.sub(r'(?<=//).*@|(?<=/t/)[^/]*|(?<=[?]).*', '...', mention)!r:.120}"
+    return f"{without_secrets(mention)!r:.120}"
+
+
+def without_secrets(text: str) -> str:
+    """Hide the passwords, tokens and queries of the URLs in a text."""
+    return re.sub(r"(?<=//)[^/\s]*(?=@)|(?<=/t/)[^/\s]+|(?<=[?])\S+", "...", text)

@@ -144,7 +144,8 @@ def _document(text: str) -> yaml.Node | None:
         node: yaml.Node | None = yaml.compose(text, yaml.BaseLoader)
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
-        raise RecipeError(f"is no valid YAML in line {line} ({error.problem!s:.100}): correct it") from None
+        remedy = "replace its no-break spaces with plain ones" if "\xa0" in text else "correct it"
+        raise RecipeError(f"is no valid YAML in line {line} ({error.problem!s:.100}): {remedy}") from None
     except (yaml.YAMLError, RecursionError, ValueError, OverflowError):
         raise RecipeError("is no YAML text of a usual form: name an environment.yml") from None
     return node

@@ -69,7 +69,15 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
         return {"kind": "conflict", "problem": str(error)}
     except (exceptions.GatewayError, exceptions.FetchRepoDataError) as error:
         return {"kind": "channel", "problem": str(error)}
-    return {"archives": [(each.url, (each.sha256 or b"").hex(), (each.md5 or b"").hex()) for each in records]}
+    # The library writes a channel's URL in its own way.
+    urls = [rattler.Channel(url).base_url for url in request["channels"]]
+    archives = []
+    for each in records:
+        base, subdir, file = each.url.rsplit("/", 2)
+        # A channel may keep its archives elsewhere. Its own URL in a record has no password.
+        place = urls.index(f"{base}/" if f"{base}/" in urls else each.channel or "")
+        archives.append((place, f"{subdir}/{file}", (each.sha256 or b"").hex(), (each.md5 or b"").hex()))
+    return {"archives": archives}
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ import msgspec
 
 from noria.client.files.output import say
 from noria.market.requester.inside import current_grant
-from noria.native.client.conda.channel_names import USUAL, ChannelNames, shown
+from noria.native.client.conda.channel_names import USUAL, ChannelNames, shown, without_secrets
 from noria.native.client.conda.recipes import Recipe, RecipeError
 from noria.native.conda.channels import CHANNELS_VARIABLE, INSTALL_EXTRA, has_rattler
 from noria.native.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS
@@ -58,10 +58,14 @@ class SolveTarget:
 
 
 class _ToolAnswer(msgspec.Struct, frozen=True):
-    archives: tuple[tuple[str, str, str], ...] = ()
-    """The URL, SHA-256 and MD5 of each."""
+    archives: tuple[tuple[int, str, str, str], ...] = ()
+    """For each, its channel's place in the request, its path there, its SHA-256 and its MD5."""
     kind: Literal["", "spec", "conflict", "channel"] = ""
     problem: str = ""
+
+    def hashes(self, channels: Sequence[str]) -> dict[str, tuple[str, str]]:
+        """Return the SHA-256 and MD5 for each ``channel/subdir/file``."""
+        return {f"{channels[at]}/{unquote(path)}": (sha256, md5) for at, path, sha256, md5 in self.archives}
 
 
 def stated_lock(recipe: Recipe) -> tuple[str, ...]:
@@ -95,7 +99,7 @@ def solve(recipe: Recipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
     answer = _ask(urls, specs, [target.subdir, NOARCH], target, subject, is_explicit=False)
     if answer.kind:
         raise RecipeError(_explain(answer, channels, target))
-    return _lock({_path_in(channels, names, url): sha256 for url, sha256, _ in answer.archives})
+    return _lock({path: sha256 for path, (sha256, _) in answer.hashes(channels).items()})
 
 
 def _request(recipe: Recipe, names: ChannelNames, subject: str) -> tuple[list[str], list[str]]:
@@ -160,7 +164,7 @@ def _completed(
     answer = _ask(urls, list(map(_package, lacking)), subdirs, target, subject, is_explicit=True)
     if answer.kind:
         raise RecipeError(_explain(answer, channels, target))
-    listed = {_path_in(channels, names, url): (sha256, md5) for url, sha256, md5 in answer.archives}
+    listed = answer.hashes(channels)
     found = {}
     for path in lacking:
         if path not in listed:
@@ -172,13 +176,6 @@ def _completed(
         if hashes[path] not in ("", md5):
             raise RecipeError(f"has another MD5 for {path} than the channel: find out which has changed")
     return _lock(hashes | found)
-
-
-def _path_in(channels: Sequence[str], names: ChannelNames, url: str) -> str:
-    base, subdir, file = url.rsplit("/", 2)
-    # Two names may share a mirror, so those of the recipe come first.
-    name = next((each for each in channels if names.url_of(each) == base), None) or names.name_of(base)
-    return f"{name}/{subdir}/{unquote(file)}"
 
 
 def _lock(hashes: dict[str, str]) -> tuple[str, ...]:
@@ -223,7 +220,7 @@ def _ask(
     try:
         return msgspec.json.decode(output, type=_ToolAnswer)
     except msgspec.MsgspecError:
-        last = " ".join(log.decode(errors="replace").split())[-300:]
+        last = " ".join(without_secrets(log.decode(errors="replace")).split())[-300:]
         raise RecipeError(
             f"has made the solver fail with status {tool.returncode} ({last}): check the file, the free "
             "memory, and that py-rattler has version 0.30"
@@ -247,7 +244,7 @@ def _wait(tool: subprocess.Popen[bytes], subject: str) -> tuple[bytes, bytes]:
 
 def _explain(answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget) -> str:
     """Add a remedy to the solver's words."""
-    problem = answer.problem.strip()[:PROBLEM_CHARACTERS_MAX]
+    problem = without_secrets(answer.problem).strip()[:PROBLEM_CHARACTERS_MAX]
     if answer.kind == "spec":
         return f"has {problem} in place of a package such as r-base=4.4: correct it"
     if answer.kind == "channel":
