@@ -110,3 +110,7 @@ def test_an_old_and_a_new_miner_agree_on_contents_and_only_the_new_one_mirrors(t
         assert {future.result() for future in futures} == {f"{Path.cwd()}\n".encode()}
         with native(miners=miners[:1], mirror=True) as executor:
             assert "which lacks mirror" in str(executor.submit_command(["pwd"]).exception())
+        Path("lock").write_text(f"@EXPLICIT\nhttps://conda.anaconda.org/lab/noarch/a-1-0.conda#{'0' * 64}")
+        with native(miners=miners[:1], conda="lock") as executor:
+            assert "which lacks conda" in str(executor.submit_command(["a"]).exception())
+        assert executor.stats().job is None

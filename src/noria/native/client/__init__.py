@@ -26,7 +26,7 @@ The flow of a call:
   that delivers results.
 
 `local.LocalJob` replaces the job with this machine's jail, and `detached/` with jobs that outlive the client.
-`identity/` and `resume/` let a later run reuse finished calls.
+`identity/` and `resume/` let a later run reuse finished calls. `conda/` locks an environment.
 
 Invariants:
 
