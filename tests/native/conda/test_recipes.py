@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from noria.native.client.conda import lock_of
 from noria.native.client.conda.channel_names import ChannelNames
 from noria.native.client.conda.lock_files import TITLE, parse_lock
-from noria.native.client.conda.recipes import Recipe, RecipeError, read_text, recipe_of_text
+from noria.native.client.conda.recipes import CondaRecipe, RecipeError, read_text, recipe_of_text
 from noria.native.client.conda.solving import stated_lock
 from noria.primitives.errors import InvalidOption
 
@@ -51,7 +51,7 @@ def _without_solver(monkeypatch):
 )
 def test_an_exported_file_reads_alike_from_any_editor(tmp_path, encoding, end):
     (tmp_path / "e").write_text(EXPORTED, encoding, newline=end)
-    assert recipe_of_text(read_text(tmp_path / "e"), "linux-64") == Recipe(
+    assert recipe_of_text(read_text(tmp_path / "e"), "linux-64") == CondaRecipe(
         ("conda-forge::r-base=4.10", "numpy=1.26.4=py311h64a7726_0", "gcc", "tqdm", "make"),
         ("https://conda.anaconda.org/conda-forge/", "nodefaults"),
         variables=(("FAST", "yes"), ("LEVEL", "1.10")),

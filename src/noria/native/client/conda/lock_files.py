@@ -34,7 +34,7 @@ class LockedEnvironment:
 
 
 class LockOrigin(msgspec.Struct, frozen=True):
-    """The hashes of a file's text, of its `Recipe`, and of the `LockedEnvironment` that they gave.
+    """The hashes of a file's text, of its `CondaRecipe`, and of the `LockedEnvironment` that they gave.
 
     An equal text needs no parser, which a submitted script may lack.
     """

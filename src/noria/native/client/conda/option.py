@@ -20,7 +20,13 @@ from noria.native.client.conda.lock_files import (
     read_lock,
     write_lock,
 )
-from noria.native.client.conda.recipes import Recipe, RecipeError, read_text, recipe_of_list, recipe_of_text
+from noria.native.client.conda.recipes import (
+    CondaRecipe,
+    RecipeError,
+    read_text,
+    recipe_of_list,
+    recipe_of_text,
+)
 from noria.native.client.conda.solving import SolveTarget, refuse_in_script, solve, stated_lock
 from noria.native.client.limits import NativeCallOptions
 from noria.native.conda.channels import own_subdir
@@ -39,7 +45,7 @@ class CondaFile:
     text: str
 
 
-CondaSource: TypeAlias = CondaFile | Recipe | LockedEnvironment
+CondaSource: TypeAlias = CondaFile | CondaRecipe | LockedEnvironment
 
 
 def source_of(option: CondaOption | LockedEnvironment | None) -> CondaSource:
@@ -121,7 +127,7 @@ class CondaLocks:
             return Path(name)
         raise RecipeError("lies where no lock can be written: copy it to another folder").about(repr(name))
 
-    def _find(self, source: CondaFile | Recipe, target: SolveTarget) -> LockedEnvironment:
+    def _find(self, source: CondaFile | CondaRecipe, target: SolveTarget) -> LockedEnvironment:
         subject = repr(source.name)[:200] if isinstance(source, CondaFile) else f"{list(source.specs)!r:.100}"
         try:
             if isinstance(source, CondaFile):
@@ -167,11 +173,11 @@ class CondaLocks:
             say(f"{file.name}: {outcome}")
         return environment
 
-    def _kept(self, recipe: Recipe, target: SolveTarget) -> LockedEnvironment | None:
+    def _kept(self, recipe: CondaRecipe, target: SolveTarget) -> LockedEnvironment | None:
         found = None if self._folder is None else read_lock(lock_path(self._folder / recipe.digest, target))
         return None if found is None else found[1]
 
-    def _keep(self, recipe: Recipe, target: SolveTarget, environment: LockedEnvironment) -> None:
+    def _keep(self, recipe: CondaRecipe, target: SolveTarget, environment: LockedEnvironment) -> None:
         if self._folder is None:
             return
         # The resume folder reports a full or read-only disk itself, and a lost lock is noticed by its hash.

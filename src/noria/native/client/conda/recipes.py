@@ -50,7 +50,7 @@ class RecipeError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Recipe:
+class CondaRecipe:
     """The packages that a user asks for.
 
     Attributes
@@ -97,16 +97,16 @@ def read_text(path: Path) -> str:
     return re.sub(r"\r+\n?", "\n", text)
 
 
-def recipe_of_list(packages: Iterable[object]) -> Recipe:
+def recipe_of_list(packages: Iterable[object]) -> CondaRecipe:
     """Return the recipe for packages from conda-forge, or raise `RecipeError`."""
-    return Recipe(_specs(packages))
+    return CondaRecipe(_specs(packages))
 
 
-def recipe_of_text(text: str, subdir: str) -> Recipe:
+def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
     """Return the recipe in a file's text for the platform `subdir`, or raise `RecipeError`."""
     lines = [line for line in map(str.strip, text.split("\n")) if line and not line.startswith("#")]
     if EXPLICIT in lines:
-        return Recipe(_specs(line for line in lines if line != EXPLICIT), is_explicit=True)
+        return CondaRecipe(_specs(line for line in lines if line != EXPLICIT), is_explicit=True)
     sections = _mapping(_document(text))
     if "dependencies" not in sections:
         raise RecipeError(
@@ -118,7 +118,7 @@ def recipe_of_text(text: str, subdir: str) -> Recipe:
     channels = tuple(_text(each, "a channel") for each in _sequence(sections.get("channels"), "channels"))
     if len(channels) > CHANNELS_MAX:
         raise RecipeError(f"has more than {CHANNELS_MAX} channels: remove some")
-    return Recipe(_specs(specs), channels, False, _variables(sections.get("variables")), tuple(notes))
+    return CondaRecipe(_specs(specs), channels, False, _variables(sections.get("variables")), tuple(notes))
 
 
 def _specs(given: Iterable[object]) -> tuple[str, ...]:

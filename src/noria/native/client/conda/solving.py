@@ -20,7 +20,7 @@ import msgspec
 from noria.client.files.output import say
 from noria.market.requester.inside import current_grant
 from noria.native.client.conda.channel_names import USUAL, ChannelNames, shown, without_secrets
-from noria.native.client.conda.recipes import Recipe, RecipeError
+from noria.native.client.conda.recipes import CondaRecipe, RecipeError
 from noria.native.conda.channels import CHANNELS_VARIABLE, INSTALL_EXTRA, has_rattler
 from noria.native.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS
 
@@ -68,7 +68,7 @@ class _ToolAnswer(msgspec.Struct, frozen=True):
         return {f"{channels[at]}/{unquote(path)}": (sha256, md5) for at, path, sha256, md5 in self.archives}
 
 
-def stated_lock(recipe: Recipe) -> tuple[str, ...]:
+def stated_lock(recipe: CondaRecipe) -> tuple[str, ...]:
     """Return the lock of an explicit recipe that has all its SHA-256 hashes; otherwise nothing."""
     if not recipe.is_explicit:
         return ()
@@ -86,7 +86,7 @@ def refuse_in_script(target: SolveTarget) -> None:
         )
 
 
-def solve(recipe: Recipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
+def solve(recipe: CondaRecipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
     """Return a new lock, or raise `RecipeError`. `subject` names the recipe in the lines of progress."""
     refuse_in_script(target)
     if not has_rattler():
@@ -102,7 +102,7 @@ def solve(recipe: Recipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
     return _lock({path: sha256 for path, (sha256, _) in answer.hashes(channels).items()})
 
 
-def _request(recipe: Recipe, names: ChannelNames, subject: str) -> tuple[list[str], list[str]]:
+def _request(recipe: CondaRecipe, names: ChannelNames, subject: str) -> tuple[list[str], list[str]]:
     """Return the names of the channels by their priority, and the packages with their channels' URLs."""
     listed = [each for each in recipe.channels if each != "nodefaults"]
     channels = [names.name_of(each) for each in listed if not names.is_defaults(each)]
@@ -127,7 +127,7 @@ def _request(recipe: Recipe, names: ChannelNames, subject: str) -> tuple[list[st
     return list(dict.fromkeys(channels)), specs
 
 
-def _stated_hashes(recipe: Recipe, names: ChannelNames) -> dict[str, str]:
+def _stated_hashes(recipe: CondaRecipe, names: ChannelNames) -> dict[str, str]:
     """Return the paths of an explicit recipe's archives, each with its SHA-256, its MD5, or no hash."""
     hashes = {}
     for line in recipe.specs:
