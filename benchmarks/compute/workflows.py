@@ -60,14 +60,11 @@ with NativeExecutor(budget, conda=conda, time_limit="1m", progress=False) as exe
     print(executor.submit_command(command).result().decode(), end="", flush=True)
 """
 SNAKEFILE: Final = """
-import time
-from pathlib import Path
-
 rule end:
     input: expand("done/{number}", number=range(config["rules"]))
     output: "end"
     localrule: True
-    run: Path("end").write_text(str(time.time()))
+    shell: "date +%s.%N > {output}"
 
 rule work:
     input: "begin"
@@ -78,7 +75,7 @@ rule begin:
     input: "opened"
     output: "begin"
     localrule: True
-    run: Path("begin").write_text(str(time.time()))
+    shell: "date +%s.%N > {output}"
 
 rule open_job:
     output: "opened"
