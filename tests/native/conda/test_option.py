@@ -8,6 +8,7 @@ import pytest
 
 from noria import Executor, LocalExecutor, NativeExecutor, Pool, RunChanged
 from noria.market.requester.status import progress_note
+from noria.native.client.limits import NativeCallOptions
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.conda.channel import SUBDIR
 from tests.native.conda.projects import forge as forge
@@ -52,8 +53,8 @@ def test_views_change_and_remove_the_environment(forge, hello):
             ({"conda": ["hello"]}, b"hello 1.0\n\n"),
         ):
             assert executor.options(**options).submit_command(["sh", "-c", SHOW]).result() == expected
-        choice = executor._conda
-        assert "hello-2" in choice.locks.environment(choice.source, has_gpus=True).lock[0]
+        # No view with GPUs can be made on a machine without any.
+        assert "hello-2" in executor._conda.applied_to(NativeCallOptions(gpus=1)).conda[0]
 
 
 def test_a_pool_joblib_and_a_comparison_get_the_environment(hello):
