@@ -78,6 +78,7 @@ async def test_an_agent_gets_nothing_but_its_call_s_archives(world, channel, que
     await world.add_agent(SimpleNamespace(run=lambda task: task.get(name, 0)), features=ABLE)
     world.start(conda=(channel.add("hello"),))
     await until(lambda: world.cluster.fleet.snapshot().dropped)
+    assert "it has asked for a" in world.cluster.fleet.snapshot().dropped[0].reason
     assert not channel.downloads
 
 
