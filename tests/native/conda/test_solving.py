@@ -57,11 +57,11 @@ def test_a_lock_lasts_until_the_packages_of_its_file_change(forge, capsys, monke
 def test_an_earlier_channel_wins_unless_only_a_later_one_fits(forge, tmp_path, monkeypatch):
     with Channel(tmp_path / "channels", "lab") as lab:
         monkeypatch.setenv("NORIA_CONDA_CHANNELS", f"{forge.option},{lab.option}")
-        expected = {forge.add("a"), lab.add("b", "2"), lab.add("c")}
+        expected = {forge.add("a", depends=["b >=2"]), lab.add("b", "2"), lab.add("c")}
         lab.add("a", "2")
         forge.add("b")
         forge.add("c", "2")
-        file = write_environment("a", "b >=2", f"lab/{SUBDIR}::c", channels=f"conda-forge, '{lab.url}'")
+        file = write_environment("a", f"lab/{SUBDIR}::c", channels=f"conda-forge, '{lab.url}'")
         assert set(lock_of(file)) == expected
 
 
