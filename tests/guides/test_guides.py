@@ -15,9 +15,12 @@ from tests.native.jails import require_jail
 
 CANNOT_RUN = {
     "docs/guide/join.md": "it needs a public network",
+    "docs/guide/workflows.md": "each miner installs R from conda-forge",
     "docs/operate/launch.md": "it needs public host names and certificates",
     "examples/dashboard/README.md": "each host installs Streamlit from an index",
     "examples/torch/README.md": "each miner installs PyTorch from an index",
+    "examples/r-sweep/README.md": "each miner installs R from conda-forge",
+    "examples/pipeline/README.md": "each miner installs gawk from conda-forge",
 }
 """Pages that no test can follow, each with the reason."""
 RUN_ELSEWHERE = {

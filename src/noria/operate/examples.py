@@ -19,6 +19,7 @@ FILES: Final = Path(__file__).with_name("_example-files")
 PILLOW: Final = "pip install pillow"
 NETWORK: Final = "noria network up"
 NATIVE: Final = f"{NETWORK} --native    # in a group, leave this out"
+CONDA: Final = f"{NETWORK} --native --native-conda conda-forge    # in a group, leave this out"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,18 @@ CATALOGUE: Final = {
     "torch": Example(
         "Search texts with a pretrained PyTorch model, on the native tier.",
         ("pip install sentence-transformers", NATIVE, 'python embed.py texts "Why does bread rise?"'),
+    ),
+    "r-sweep": Example(
+        "Run an R simulation from an environment.yml, on the native tier.",
+        (
+            CONDA,
+            "noria job run --native --conda environment.yml --files sweep.R --cores-per-call 2 "
+            "--map sizes.txt --output-dir results -- Rscript sweep.R {}",
+        ),
+    ),
+    "pipeline": Example(
+        "Run a Snakemake workflow with a conda environment, on the native tier.",
+        (CONDA, "snakemake --executor noria --jobs 4 --sdm conda"),
     ),
     "words": Example("Count words in C, Rust and AssemblyScript.", ("cat README.md",)),
     "court": Example("Catch a miner that lies, and get a refund.", ("python refund.py",)),
