@@ -7,12 +7,13 @@ import sys
 import threading
 import time
 from concurrent.futures import CancelledError
-from contextlib import closing
+from contextlib import closing, suppress
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import msgspec
 import pytest
+from structlog.testing import capture_logs
 
 from noria import NativeExecutor
 from noria._core import MachineFailure
@@ -228,6 +229,43 @@ def test_an_unused_environment_makes_room_but_a_used_one_stays(tmp_path, channel
                 assert bench.stdout("b", conda=second) == "b 1.0\n"
         [prefix] = prefixes(tmp_path)
         assert (prefix / "bin" / "a").exists() == is_used
+
+
+@pytest.mark.parametrize("script", ["truncate -s 1G big", "touch big; fallocate -n -l 30M big || exit 0"])
+def test_an_environment_that_can_never_fit_removes_no_other(tmp_path, channel, script):
+    bench = bench_of(tmp_path, channel, 10 << 20)
+    with closing(bench.machine):
+        assert bench.stdout("a", conda=(channel.add("a"),)) == "a 1.0\n"
+    bench = bench_of(tmp_path, channel, 10 << 20)
+    with closing(bench.machine), suppress(MachineFailure):
+        bench.run("true", conda=(channel.add("b", post_link=script),))
+    assert any((prefix / "bin" / "a").exists() for prefix in prefixes(tmp_path))
+    sizes = [file.stat() for file in tmp_path.glob("packages/wheels/*/prefix/bin/big")]
+    assert all(max(one.st_size, 512 * one.st_blocks) < 10 << 20 for one in sizes)
+
+
+def test_a_set_up_has_one_core_and_the_variables_of_an_activation(channel, bench):
+    script = "env -u OMP_NUM_THREADS nproc > $PREFIX/cores"
+    lock = (channel.add("a", post_link=script, activate="export NAME=$CONDA_DEFAULT_ENV"),)
+    seen = bench.stdout("cat $CONDA_PREFIX/cores; echo $NAME $CONDA_SHLVL", conda=lock)
+    assert seen == "1\n/packages/conda 1\n"
+
+
+def test_a_requester_has_one_private_installation_at_a_time_which_is_logged(tmp_path, channel, bench):
+    endless = channel.add("endless", post_link="chmod 4755 endless; touch began; sleep 600")
+    with capture_logs() as logs:
+        first = bench.start("true", conda=(endless,), requester="eve")
+        until(lambda: list(tmp_path.glob("packages/new/*/*/prefix/bin/began")))
+        [made] = tmp_path.glob("packages/new/*/environment")
+        assert made.stat().st_mode & 0o077 == 0
+        second = bench.start("a", conda=(channel.add("a"),), owner=1, requester="eve")
+        assert bench.stdout("b", conda=(channel.add("b"),), owner=2, requester="bob") == "b 1.0\n"
+        assert (second.done(), second.note) == (False, "waiting for another of your conda environments")
+        first.stop()
+        assert second.result(150).status == Status.OK
+        until(first.done)
+    ends = sorted((one["requester"], one["ok"]) for one in logs if one["event"] == "native_conda_set_up")
+    assert ends == [("bob", True), ("eve", False), ("eve", True)]
 
 
 def test_a_function_keeps_its_python_and_its_subprocesses_get_the_environment(channel, bench):

@@ -8,13 +8,14 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
+import structlog
 
 from noria._core import MachineFailure
 from noria.native.calls import Call
@@ -28,6 +29,7 @@ from noria.native.jail.view import JailConda
 from noria.native.machine_settings import Installer, MachineSettings
 from noria.native.packages.cache import WheelCache
 from noria.native.packages.installer import checker
+from noria.native.packages.tools import POLL_SECONDS
 from noria.native.run import Run
 from noria.work.faults import NodeFault
 
@@ -43,6 +45,8 @@ JAILS_OWN: Final = re.compile(r"HOME|PATH|NORIA_.*")
 """No activation sets these for a call."""
 FUNCTIONS_OWN: Final = re.compile(r"LD_.*|_?(CONDA_)?PYTHON.*")
 """Nor these for a function, whose interpreter would load the environment's libraries or modules."""
+
+_log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
@@ -88,10 +92,14 @@ class CondaEnvironments:
     ) -> None:
         self._channels = settings.conda_channels
         self._takes_all = settings.trusts_calls or supplier is not None
+        self._is_owners = settings.trusts_calls
         self._jail = jail
         self._packages = packages
         self._supplier = supplier
         self._lock = threading.Lock()
+        self._turn_ended = threading.Condition(self._lock)
+        self._installing: set[str] = set()
+        """The requesters that have their turn."""
         self._progress: Callable[[Path], _LockProgress] = lru_cache(LOCKS_MAX)(lambda _: _LockProgress())
 
     def meets(self, need: str) -> bool:
@@ -99,7 +107,7 @@ class CondaEnvironments:
         channels = re.split("[:,@]", need) if self._takes_all else self._channels
         return meets_need(need, channels, own_subdir()) and has_rattler()
 
-    def use(self, call: Call, run: Run, held: ExitStack) -> JailConda:
+    def use(self, call: Call, requester: str, run: Run, held: ExitStack) -> JailConda:
         """Return a call's environment, which stays until `held` closes. `run` shows the progress.
 
         Raises
@@ -115,7 +123,8 @@ class CondaEnvironments:
             cache = own_cache() if self._packages is None else self._packages.cache
             folder = cache.wheel([FORMAT, *lock], held)
             if not folder.exists():
-                self._install(lock, cache, folder, run)
+                with nullcontext() if self._is_owners else self._turn(requester, folder, run):
+                    self._install(lock, cache, folder, run)
             os.utime(folder)
             activation = msgspec.json.decode((folder / "activation.json").read_bytes(), type=Activation)
         except OSError as error:
@@ -140,7 +149,35 @@ class CondaEnvironments:
         if not has_rattler():
             raise MachineFailure(f"this machine cannot install conda packages: {INSTALL_EXTRA} there")
 
+    @contextmanager
+    def _turn(self, requester: str, folder: Path, run: Run) -> Iterator[None]:
+        """Let a requester have one installation at a time, and log its free time for the machine's owner.
+
+        Each takes memory that no call has reserved, and one of the cache's few places for installations.
+        """
+        check = checker(run.stopping)
+        began = time.monotonic()
+        with self._turn_ended:
+            while requester in self._installing and not folder.exists():
+                check()
+                run.note = self._progress(folder).step or "waiting for another of your conda environments"
+                self._turn_ended.wait(POLL_SECONDS)
+            is_needed = not folder.exists()
+            if is_needed:
+                self._installing.add(requester)
+        try:
+            yield
+        finally:
+            if is_needed:
+                with self._turn_ended:
+                    self._installing.remove(requester)
+                    self._turn_ended.notify_all()
+                seconds = round(time.monotonic() - began)
+                _log.info("native_conda_set_up", requester=requester, seconds=seconds, ok=folder.exists())
+
     def _install(self, lock: Sequence[str], cache: WheelCache, folder: Path, run: Run) -> None:
+        if folder.exists():
+            return
         with self._lock:
             progress = self._progress(folder)
         check_limits = checker(run.stopping)
@@ -167,7 +204,8 @@ class CondaEnvironments:
                 if claimed:
                     with progress.attempt():
                         made = staging / "environment"
-                        made.mkdir()
+                        # Until it is sealed, the prefix may have setuid programs, which no user must reach.
+                        made.mkdir(0o700)
                         on_size = partial(cache.make_room, staging, line=NAME)
                         places = made / "prefix", staging / "scratch"
                         activation = self._jail.build(archives, *places, check, on_size, on_step)

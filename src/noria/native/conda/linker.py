@@ -77,6 +77,7 @@ def link() -> list[Any]:
 def activated_variables() -> dict[str, str]:
     """Return the variables with which the activation's scripts begin."""
     variables = {**os.environ, "CONDA_PREFIX": str(PREFIX), "PATH": f"{PREFIX}/bin:{os.environ['PATH']}"}
+    variables |= {"CONDA_DEFAULT_ENV": str(PREFIX), "CONDA_SHLVL": "1"}
     for file in sorted(PREFIX.glob("etc/conda/env_vars.d/*.json")):
         variables |= {name: str(value) for name, value in json.loads(file.read_bytes()).items()}
     return variables

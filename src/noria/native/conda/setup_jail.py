@@ -17,6 +17,7 @@ from msgspec import Meta
 from noria._core import MachineFailure
 from noria.native.calls import Argument, Call, VariableName
 from noria.native.conda import linker
+from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange, LimitReached
 from noria.native.jail.process import Jail, remove_folder
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX, TOO_MUCH, disk_bytes
@@ -136,7 +137,8 @@ def _run(
     exchange = Exchange(jail, call, on_log)
     jail.tick = tick
     try:
-        status, output = exchange.run(memoryview(b""), [], jail.folder / "spool")
+        with claim_cores(call.cores, ()) as cores:
+            status, output = exchange.run(memoryview(b""), cores, jail.folder / "spool")
     except LimitReached as limit:
         reason = TOO_MANY_FILES if limit.reason == DISK_REASON else limit.reason
         raise cannot_install(f"{reason}, while {step}") from limit

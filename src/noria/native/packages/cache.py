@@ -157,7 +157,8 @@ class WheelCache:
             ) > self._bytes_max or shutil.disk_usage(self._wheels).free < (
                 self._reserve_bytes or FREE_BYTES_MIN
             ):
-                if not (idle := self._sizes.keys() - self._users.keys()):
+                idle = self._sizes.keys() - self._users.keys()
+                if not idle or size > self._bytes_max:
                     # Only the largest installation gives up, so that it takes no other with it.
                     fits_alone = sum(self._sizes.values()) + size <= self._bytes_max
                     if fits_alone and size < max(self._staged.values()):
@@ -238,6 +239,6 @@ def _size(root: Path) -> int:
     sizes = {}
     with suppress(OSError):
         for _, _, found in entries_below(root):
-            # A file that moves must count once.
-            sizes[found.st_ino] = max(4096, found.st_size)
+            # A file that moves must count once. It can have blocks beyond its end.
+            sizes[found.st_ino] = max(4096, found.st_size, 512 * found.st_blocks)
     return sum(sizes.values())
