@@ -197,3 +197,9 @@ def test_calls_that_end_during_their_downloads_still_make_progress(publish, modu
     pip.reset_mock()
     assert list(modules("one==1")) == ["one"]
     pip.assert_not_called()
+
+
+@pytest.mark.long
+def test_snakemake_is_installed_without_its_requirement_that_has_no_wheel(publish, modules):
+    publish("snakemake", "9", ["connection_pool>=0.0.3"])
+    assert list(modules("connection-pool==0.0.3", "snakemake==9")) == ["snakemake"]

@@ -39,7 +39,7 @@ def test_many_kinds_of_rules_give_snakemakes_own_files(tmp_path):
         done = snakemake(folder, *words)
         assert done.returncode == 0, done.stdout
     assert tree_of(ours) == tree_of(own)
-    assert (ours / "out/summary.txt").read_text() == "a 9 count.py\nb 3 count.py\n78 a b\n"
+    assert (ours / "out/summary.txt").read_text() == "a 9 count.py\nb 3 count.py\n78 bytes a b\n"
 
 
 DIFFERING = """
@@ -51,7 +51,7 @@ DIFFERING = """
         shell: "echo more >> $(echo terces | rev).txt; touch {output}"
     rule lists_hidden:
         output: "lists_hidden"
-        shell: "ls $(echo etavirp. | rev) > {output}"
+        shell: "ls $(echo etavirp. | rev)/ > {output}"
     rule leaves_index:
         output: "reads.bam"
         shell: "echo reads > {output}; echo index > {output}.bai"
@@ -59,6 +59,14 @@ DIFFERING = """
         input: "reads.bam"
         output: "needs_index"
         shell: "if [ -e {input}.bai ]; then cat {input}.bai; fi > {output}"
+    rule edits:
+        input: "edited.txt"
+        output: "edits"
+        shell: "echo more >> {input}; touch {output}"
+    rule needs_edit:
+        input: "edits", "edited.txt"
+        output: "needs_edit"
+        shell: "cat {input} > {output}"
     rule outside:
         output: "outside"
         shell: "(ls ../far/*.txt || true) | wc -l > {output}"
@@ -93,6 +101,7 @@ REASONS = {
     "appends": "it uses 'secret.txt', which it does not declare",
     "lists_hidden": "its command exited with status 2",
     "needs_index": "it uses 'reads.bam.bai', which",
+    "needs_edit": "an earlier job has changed its input 'edited.txt'",
     "outside": "it names '../far/a.txt', which its machine lacks",
     "variable": "it reads the variable RULE_WORD",
     "writes_outside": "it writes '../elsewhere'",
@@ -106,7 +115,7 @@ REASONS = {
 
 @pytest.mark.long
 def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
-    files = {"secret.txt": "content\n", ".private/key": "key\n", "../far/a.txt": "far\n"}
+    files = {"edited.txt": "", "secret.txt": "content\n", ".private/key": "key\n", "../far/a.txt": "far\n"}
     folder = project_with(tmp_path, DIFFERING, files)
     done = snakemake(folder, *REASONS, *IN_JAIL, "--keep-going")
     assert done.returncode == 1
@@ -145,7 +154,7 @@ WITH_CONDA = """
 """
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_conda_files_and_their_pins_apply_without_a_conda_program(tmp_path):
     environment = "channels: [tiny]\ndependencies: [tool]\n"
     with Channel(tmp_path) as channel:
@@ -163,6 +172,9 @@ def test_conda_files_and_their_pins_apply_without_a_conda_program(tmp_path):
     assert done.returncode == 0, done.stdout
     texts = [(folder / name).read_text() for name in ("pinned", "solved", "scripted", "wrapped")]
     assert texts == ["tool 1.0\n", *["tool 2.0\n"] * 3]
+
+    (folder / "envs/solved.yaml").write_text(environment.replace("tool", "tool=1"))
+    assert "pass --forcerun scripted solved\n" in snakemake(folder, *IN_JAIL, "--sdm", "conda").stdout
 
 
 SLOW = """

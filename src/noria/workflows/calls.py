@@ -77,6 +77,11 @@ class CallPlanner:
         inputs |= {
             normal_name(file) for file in outputs if is_flagged(file, "update") and Path(file).exists()
         }
+        if edited := sorted(filter(self._lost.holds, inputs)):
+            raise RuleRefused(
+                f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
+                "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
+            )
         words = [word for each in planned.values() for word in each.words]
         named = named_paths(words, [name for each in planned.values() for name in each.sources], inputs)
         sent = inputs | sendable(named, lambda name: name not in products and self._is_steady(name))

@@ -25,7 +25,7 @@ from noria.workflows.guest import run_job, some
 from noria.workflows.listing import LostFiles
 from noria.workflows.orders import JobReport
 from noria.workflows.results import clear_products, place_logs, reason_of, write_benchmark
-from noria.workflows.software import imported_packages, locale_variables, uses_conda
+from noria.workflows.software import imported_packages, locale_variables, outdated_rules, uses_conda
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
@@ -35,6 +35,7 @@ UNLISTED_FOLDERS: Final = (
     "jobs do not see all that lies in {names}, because the project has so many files. A rule that looks "
     "there for an undeclared file may miss it: declare such files"
 )
+OUTDATED: Final = "some conda files are newer than the outputs: to make these again, pass --forcerun {rules}"
 NOT_RETURNED: Final = (
     "{rule} has written {names}, which does not return: add it to the rule's output if you or a local rule "
     "need it"
@@ -62,6 +63,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
         self._is_cancelled = False
         self._warned: set[str] = set()
+        if rules := outdated_rules(self.dag):
+            logger.warning(f"noria: {OUTDATED.format(rules=' '.join(rules))}")
 
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""

@@ -20,8 +20,10 @@ OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
 """What programs write there is no result."""
 SHOWN_MAX: Final = 5
 UNDECLARED_MAX: Final = 1000
-PYTHON_VARIABLE: Final = "NORIA_RULE_PYTHON"
-SEARCH_VARIABLE: Final = "NORIA_RULE_PACKAGES"
+JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
+"""This Python runs a ``run:`` block, whose bytecode fits no other."""
+PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
+SEARCH_VARIABLE: Final = "SNAKEMAKE_PACKAGES"
 """The Python that runs a script, and the folders in which it finds Snakemake after its own packages."""
 CONDA_CONFLICTS: Final = ("R_LIBS", "PYTHONPATH", "PERLLIB", "PERL5LIB")
 """Snakemake removes these variables for a rule with a conda environment."""
@@ -62,10 +64,7 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
                 raise RuntimeError(USED.format(names=some(used))) from None
     finally:
         stand_ins.remove()
-    undeclared = _finish(steps, sent)
-    for name, _ in moved:
-        Path(name).unlink(missing_ok=True)
-    return measures, undeclared
+    return measures, _finish(steps, sent)
 
 
 def some(names: list[str]) -> str:
@@ -110,6 +109,7 @@ def _variables(has_conda: bool) -> dict[str, str]:
     variables = dict(os.environ)
     variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
     variables[PYTHON_VARIABLE] = sys.executable
+    variables[JAIL_PYTHON_VARIABLE] = sys.executable
     if has_conda:
         for name in CONDA_CONFLICTS:
             variables.pop(name, None)

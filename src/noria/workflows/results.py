@@ -16,7 +16,7 @@ from noria.workflows.steps import product_name
 
 LOG_LINES: Final = 20
 LOG_BYTES: Final = 4096
-ADVICE: Final = {
+ADVICE: Final[dict[type, str]] = {
     OutOfFuel: "it reached its time limit: raise the rule's resource runtime, which is 60 minutes by default",
     MemoryLimitReached: "it ran out of memory: raise the rule's resource mem_mb",
 }

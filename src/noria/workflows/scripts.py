@@ -11,22 +11,23 @@ import os
 import re
 import shlex
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FunctionType, SimpleNamespace
 from typing import Any, Final
 
 import cloudpickle
-from cloudpickle.cloudpickle import _class_reduce
+from cloudpickle.cloudpickle import _dynamic_class_reduce
 from snakemake import script as languages
 from snakemake.shell import shell
 from snakemake.sourcecache import SourceCache
 from snakemake.utils import format as format_like_snakemake
 from snakemake.workflow import Workflow
 
+from noria.native.client.image.origins import namespace
 from noria.workflows.errors import RuleRefused
-from noria.workflows.guest import PYTHON_VARIABLE, SEARCH_VARIABLE
+from noria.workflows.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,
@@ -84,7 +85,7 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     paths = (file.get_path_or_uri(secret_free=True),) if is_local else ()
     preamble = script.get_preamble()
     if isinstance(script, languages.PythonScript):
-        folders = [*(str(Path(one).absolute().parent) for one in paths), *_own_folders()]
+        folders = [*(str(Path(one).absolute().parent) for one in paths), *_own_folders([Path.cwd()])]
         extension = f"sys.path.extend({PACKAGE_FOLDERS} + {folders!r});"
         preamble = SEARCH_PATHS.sub(lambda _: extension, preamble, count=1)
     content = io.BytesIO()
@@ -112,7 +113,8 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
     variables = {name: function.__globals__[name] for name in fields & function.__globals__.keys()}
     settings = shell_name(shell.get_executable()), shell._process_prefix, shell._process_suffix
     content = io.BytesIO()
-    cloudpickle.dump(_own_folders(), content)
+    roots = [Path.cwd(), Path(function.__globals__["workflow"].basedir)]
+    cloudpickle.dump(_own_folders(roots), content)
     try:
         _BlockPickler(content).dump((function, dict(arguments), variables, settings))
     except Exception as error:
@@ -121,9 +123,9 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
             "params, or make the rule local"
         ) from error
     scripts = {f"{stem}.py": RUNNER.encode(), f"{stem}.pickle": content.getvalue()}
-    text = f'"${PYTHON_VARIABLE}" {stem}.py {stem}.pickle'
+    text = f'"${JAIL_PYTHON_VARIABLE}" {stem}.py {stem}.pickle'
     values = [value for value in variables.values() if isinstance(value, str)]
-    return RuleCommand(text, scripts, "", "\n".join(texts + values), tuple(_own_modules()))
+    return RuleCommand(text, scripts, "", "\n".join(texts + values), tuple(_own_modules(roots)))
 
 
 def shell_name(path: str | None) -> str:
@@ -141,7 +143,11 @@ class _BlockPickler(cloudpickle.Pickler):  # type: ignore[misc]
             raise TypeError("rules or checkpoints")
         # Snakemake runs a Snakefile in the namespace of its own module, where a jail would find nothing.
         if isinstance(value, FunctionType | type) and value.__module__ not in sys.modules:
-            return _class_reduce(value) if isinstance(value, type) else self._dynamic_function_reduce(value)
+            return (
+                _dynamic_class_reduce(value)
+                if isinstance(value, type)
+                else self._dynamic_function_reduce(value)
+            )
         return super().reducer_override(value)
 
 
@@ -163,17 +169,19 @@ def _is_beside(helper: FunctionType, function: FunctionType) -> bool:
     return helper.__globals__ is function.__globals__
 
 
-def _own_folders() -> list[str]:
-    """Return the project's folders on `sys.path`, to which Snakemake adds those of the Snakefiles."""
-    folders = (Path(os.path.abspath(one)) for one in sys.path)  # noqa: PTH100 - it keeps links
-    inside = (one for one in folders if one.is_relative_to(Path.cwd()))
-    return [str(one) for one in inside if not one.is_relative_to(sys.prefix)]
+def _own_folders(roots: Sequence[Path]) -> list[str]:
+    """Return the user's folders on `sys.path`, to which Snakemake adds those of the Snakefiles."""
+    folders = (os.path.abspath(one) for one in sys.path)  # noqa: PTH100 - it keeps links
+    return [one for one in folders if _is_own(one, roots)]
 
 
-def _own_modules() -> Iterator[str]:
-    """Yield the files of the project's modules that the Snakefile has imported."""
-    current = f"{Path.cwd()}/"
-    for module in list(sys.modules.values()):
-        file = getattr(module, "__dict__", {}).get("__file__")
-        if isinstance(file, str) and file.startswith(current) and not file.startswith(sys.prefix):
-            yield file
+def _own_modules(roots: Sequence[Path]) -> list[str]:
+    """Return the files of the user's modules that the Snakefile has imported."""
+    files = (namespace(module).get("__file__") for module in list(sys.modules.values()))
+    return [file for file in files if isinstance(file, str) and _is_own(file, roots)]
+
+
+def _is_own(path: str, roots: Sequence[Path]) -> bool:
+    """Return whether a path lies below one of the `roots`, but not in an environment there."""
+    is_below = f"{path}/".startswith(tuple(f"{root}/" for root in roots))
+    return is_below and not path.startswith((sys.prefix, sys.base_prefix))

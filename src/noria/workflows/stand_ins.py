@@ -24,8 +24,6 @@ FILE_EVENTS: Final = ACCESS | MODIFY | CLOSE_NOWRITE | DELETE_SELF | MOVE_SELF |
 """Only a file's first event matters: a program that replaces a file may then read it."""
 EVENT: Final = "iIII"
 """The events of files have no names. A queue that has overflowed ends with a negative number."""
-UNREADABLE: Final = 0o300
-"""The mode of an unlisted folder, so that a program fails to list it, and does not find it empty."""
 HEAD_BYTES: Final = 64
 
 
@@ -37,7 +35,7 @@ class StandIns:
         self._events = self._checked(self._library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
         self._watched: dict[int, str] = {}
         self._files: dict[str, os.stat_result] = {}
-        self._closed: dict[str, int] = {}
+        self._links: dict[str, os.stat_result] = {}
 
     def lay(self, listing: list[Listed]) -> None:
         """Create each listed path that does not exist."""
@@ -47,12 +45,12 @@ class StandIns:
                 os.makedirs(os.path.dirname(name) or ".", exist_ok=True)
                 if size >= 0:
                     self._lay_file(name, size, mode, time_ns)
+                elif size == UNLISTED:
+                    # A program fails to enter a link to itself, and so does not find the folder empty.
+                    os.symlink(os.path.basename(name), name)
+                    self._links[name] = os.lstat(name)
                 else:
                     os.mkdir(name)
-        for name, size, _, _ in listing:
-            if size == UNLISTED:
-                self._closed[name] = os.stat(name).st_mode
-                os.chmod(name, UNREADABLE)
 
     def used(self) -> list[str]:
         """Return the stand-ins whose content has mattered."""
@@ -60,12 +58,9 @@ class StandIns:
         return sorted(name for name in self._files if self._is_used(name, first.get(name, 0)))
 
     def remove(self) -> None:
-        """Stop watching, and remove the files that no step has replaced."""
+        """Stop watching, and remove the stand-ins that no step has replaced."""
         os.close(self._events)
-        for name, mode in self._closed.items():
-            with suppress(OSError):
-                os.chmod(name, mode)
-        for name, laid in self._files.items():
+        for name, laid in (self._files | self._links).items():
             with suppress(OSError):
                 now = os.lstat(name)
                 if (now.st_ino, now.st_mtime_ns) == (laid.st_ino, laid.st_mtime_ns):

@@ -29,6 +29,8 @@ from noria.cli.main import main
 sys.exit(main())
 """.encode()
 """The program ``noria``."""
+SNAKEMAKE_PLUGIN: Final = "snakemake_executor_plugin_noria"
+"""Noria's second top-level package."""
 _NAME: Final = re.compile(r"[a-z0-9-]+")
 
 
@@ -107,7 +109,8 @@ def own_entries() -> Mapping[str, Path]:
 
     A ``.pth`` file could name any folder, so none is among them.
     """
-    found = {"noria": Path(noria.__file__).parent}
+    package = Path(noria.__file__).parent
+    found = {"noria": package, SNAKEMAKE_PLUGIN: package.with_name(SNAKEMAKE_PLUGIN)}
     for name, one in (*_requirements().items(), ("noria", distribution("noria"))):
         for top in {file.parts[0] for file in one.files or ()} - {"..", "__pycache__", "noria"}:
             path = Path(str(one.locate_file(top)))

@@ -32,6 +32,8 @@ SECONDS_MAX: Final = 3600
 UNPACKER: Final = Path(__file__).with_name("unpack.py")
 VERSIONS: Final = re.compile(r"[\w.,*+!<>=~]*", re.ASCII)
 """What may follow a name without making a path or a URL of it."""
+NEVER_IMPORTED: Final = {"snakemake": ("connection-pool",)}
+"""Requirements that have no wheel, and that their package does not use."""
 
 
 class WheelSupplier(Protocol):
@@ -150,6 +152,7 @@ class _CallInstaller:
         """Provide the requirements and their dependencies. The first version of a name wins."""
         self.declared = {line.removesuffix(SENT): [] for line in lines if line.endswith(SENT)}
         roots = [_root(line) for line in lines if not line.endswith(SENT)]
+        self.declared |= {name: [] for root in roots for name in NEVER_IMPORTED.get(root.name, ())}
         for root in roots:
             self._expect(root)
         required(roots, self._visit, [self.python.platform])

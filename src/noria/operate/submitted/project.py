@@ -27,6 +27,13 @@ from noria.native.client.conda import option as conda_option
 from noria.native.client.conda.lock_files import LockedEnvironment
 from noria.native.client.mirror import mirrored_folder
 from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
+from noria.operate.submitted.snakefiles import (
+    SNAKEFILE_SUFFIXES,
+    imports_as_python,
+    rule_environments,
+    snakefiles_of,
+    starts_snakemake,
+)
 from noria.operate.submitted.variables import missed_variables, parse_variables
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
@@ -125,6 +132,8 @@ def read_project(
     variables = dict(environment.variables) | variables
     try:
         tree, left_out = _list(base, files)
+        if _lock_rules(argv, tree):
+            tree, left_out = _list(base, files)
         hash_trees([tree], lambda _done, _total: None)
         source = source_of({"": tree}, FOLDER_BYTES_MAX)
     except CannotTravel as error:
@@ -174,6 +183,14 @@ def _lock(name: str) -> LockedEnvironment:
         raise BadArgument(error.for_flag()) from None
 
 
+def _lock_rules(argv: Sequence[str], tree: Tree) -> bool:
+    """Lock the environments of Snakemake's rules, since a script cannot solve. Return whether any exist."""
+    names = rule_environments(argv, _code_of(tree, ())) if starts_snakemake(argv) else []
+    for name in names:
+        _lock(name)
+    return bool(names)
+
+
 def _warns(line: str) -> bool:
     return line.startswith("warning: ")
 
@@ -184,6 +201,7 @@ def _needs_of(
     """Find the command's program and packages, as for a service."""
     with bad_argument(CannotHost):
         needs = ServiceCommandReader(code).analyse(command.words)
+        code = {**imports_as_python(snakefiles_of(command.words, code)), **code}
         if command.script and command.words[0] == "python":
             # Only a file with this suffix is searched for imports.
             name = command.script.removesuffix(".py") + ".py"
@@ -264,7 +282,7 @@ def _code_of(tree: Tree, named: Container[str]) -> dict[str, bytes]:
     code = {}
     for name, file in tree.files.items():
         path = name.removeprefix("/")
-        is_code = path.endswith(CODE_SUFFIXES) or path in named
+        is_code = path.endswith(CODE_SUFFIXES + SNAKEFILE_SUFFIXES) or path in named
         if file.version is not None:
             code[path] = Path(file.real).read_bytes() if is_code and file.size <= CODE_BYTES_MAX else b""
     return code
