@@ -221,7 +221,8 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/i
 	$(call say,Witnesses$(comma) tries and RLP)
 	@$(PYTEST) -m 'conformance or not conformance' --ignore tests/conformance/test_aave.py \
 		--ignore tests/conformance/test_contract_tools.py --ignore tests/conformance/test_pools.py \
-		--ignore tests/conformance/test_indexer.py tests/conformance tests/primitives/test_rlp_suite.py
+		--ignore tests/conformance/test_indexer.py --ignore tests/conformance/test_r.py \
+		tests/conformance tests/primitives/test_rlp_suite.py
 	$(call say,python-science: a second build)
 	@$(BIN)/noria runtime verify python-science --rebuild
 	$(call say,python-science in an enclave)
@@ -245,6 +246,8 @@ real-pools: build tools science postgres $(STAMPS)/real-pools ## Run programs on
 	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/conformance/test_pools.py
 	$(call say,boto3$(comma) psycopg and Optuna through the relay)
 	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/native/connections
+	$(call say,R from conda-forge)
+	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/conformance/test_r.py
 	$(call say,The tests that need Numba$(comma) h5py or loguru)
 	@$(POOLS_VENV)/bin/python -m pytest -q -rfEs tests/native/test_wrappers.py tests/client/files/test_references.py \
 		tests/client/logs/test_handlers.py

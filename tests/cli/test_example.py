@@ -43,7 +43,7 @@ def test_a_copy_names_no_module_of_the_repository(name: str) -> None:
 
 @pytest.mark.sampled(5)
 @pytest.mark.long
-@pytest.mark.parametrize("name", sorted(set(CATALOGUE) - {"words"}))
+@pytest.mark.parametrize("name", sorted(set(CATALOGUE) - {"words", "r-sweep", "pipeline"}))
 def test_each_module_of_a_copy_imports_in_its_folder(name: str, tmp_path: Path) -> None:
     copy_example(name, tmp_path)
     code = f"import {', '.join(path.stem for path in tmp_path.glob('*.py'))}"

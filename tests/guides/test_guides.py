@@ -15,24 +15,24 @@ from tests.native.jails import require_jail
 
 CANNOT_RUN = {
     "docs/guide/join.md": "it needs a public network",
-    "docs/guide/workflows.md": "each miner installs R from conda-forge",
     "docs/operate/launch.md": "it needs public host names and certificates",
     "examples/dashboard/README.md": "each host installs Streamlit from an index",
     "examples/torch/README.md": "each miner installs PyTorch from an index",
-    "examples/r-sweep/README.md": "each miner installs R from conda-forge",
-    "examples/pipeline/README.md": "each miner installs gawk from conda-forge",
 }
 """Pages that no test can follow, each with the reason."""
 RUN_ELSEWHERE = {
+    "docs/guide/workflows.md": "tests/guides/test_workflows.py",
     "examples/blender/README.md": "tests/cli/native/test_native_jobs.py",
     "examples/confidential/README.md": "docs/guide/confidential.md",
     "examples/court/README.md": "docs/guide/court.md",
     "examples/hospitals/README.md": "docs/guide/researchers.md",
     "examples/inference/README.md": "docs/guide/inference.md",
+    "examples/pipeline/README.md": "tests/guides/test_workflows.py",
     "examples/private-data/README.md": "docs/guide/private-data.md",
+    "examples/r-sweep/README.md": "tests/conformance/test_r.py",
     "examples/words/README.md": "tests/examples/test_words.py",
 }
-"""Examples that are too costly to run twice, each with the page or test that runs it."""
+"""Pages that are too costly to run twice or need a conda channel, each with the page or test that runs it."""
 ONLY_IN_SOAK = {
     *(f"docs/guide/{name}.md" for name in ("accounts", "applications", "confidential", "private-data")),
     *(f"docs/guide/{name}.md" for name in ("guarantee", "hosting", "inference", "requesting")),
