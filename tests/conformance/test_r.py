@@ -14,7 +14,7 @@ from tests.conftest import REPOSITORY
 from tests.guides.page import File, steps
 from tests.native.jails import require_jail
 
-pytestmark = [pytest.mark.conformance, pytest.mark.usefixtures("runtime"), pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.conformance, pytest.mark.timeout(1_800)]
 
 POWERS = {10: 0.18510, 20: 0.33794, 40: 0.59815}
 """By the noncentral t distribution."""

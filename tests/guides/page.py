@@ -16,7 +16,7 @@ import re
 from dataclasses import dataclass, replace
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-FILE_NAME = re.compile(r"\b(?:[Ss]ave|[Ww]rite)\b.*`([\w./-]+\.\w+)`:\Z", re.DOTALL)
+FILE_NAME = re.compile(r"\b(?:[Ss]ave|[Ww]rite)\b.*`([\w./-]+\.\w+|Snakefile)`:\Z", re.DOTALL)
 SKIPPED = re.compile(r"<!-- (?:tested by (\S+)|not run: .+) -->")
 NUMBER = re.compile(r"0x[0-9a-fA-F]+|\d+(?:[.,]\d+)*")
 
