@@ -19,7 +19,7 @@ The flow of a call:
 - `miner/` accepts the order, and keeps the result until the client has saved it. It runs on the miner's event
   loop.
 - `machine.py` gives the call a jail (`jail/`), packages (`packages/`) and GPUs (`gpus/`). Each jail has its
-  own thread. `restarts.py` decides what follows if the system ends a jail.
+  own thread (`lanes.py`). `restarts.py` decides what follows if the system ends a jail.
 - `bootstrap/` runs the call inside the jail. `connections/` relays its connections, in one shared thread.
 
 Invariants:
