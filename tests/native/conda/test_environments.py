@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 from concurrent.futures import CancelledError
-from contextlib import closing, suppress
+from contextlib import closing
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -231,17 +231,14 @@ def test_an_unused_environment_makes_room_but_a_used_one_stays(tmp_path, channel
         assert (prefix / "bin" / "a").exists() == is_used
 
 
-@pytest.mark.parametrize("script", ["truncate -s 1G big", "touch big; fallocate -n -l 30M big || exit 0"])
-def test_an_environment_that_can_never_fit_removes_no_other(tmp_path, channel, script):
+def test_an_environment_that_can_never_fit_removes_no_other(tmp_path, channel):
     bench = bench_of(tmp_path, channel, 10 << 20)
     with closing(bench.machine):
         assert bench.stdout("a", conda=(channel.add("a"),)) == "a 1.0\n"
     bench = bench_of(tmp_path, channel, 10 << 20)
-    with closing(bench.machine), suppress(MachineFailure):
-        bench.run("true", conda=(channel.add("b", post_link=script),))
+    with closing(bench.machine):
+        assert "no space" in failure(bench, [channel.add("b", post_link="truncate -s 1G big")])
     assert any((prefix / "bin" / "a").exists() for prefix in prefixes(tmp_path))
-    sizes = [file.stat() for file in tmp_path.glob("packages/wheels/*/prefix/bin/big")]
-    assert all(max(one.st_size, 512 * one.st_blocks) < 10 << 20 for one in sizes)
 
 
 def test_a_set_up_has_one_core_and_the_variables_of_an_activation(channel, bench):

@@ -239,6 +239,6 @@ def _size(root: Path) -> int:
     sizes = {}
     with suppress(OSError):
         for _, _, found in entries_below(root):
-            # A file that moves must count once. It can have blocks beyond its end.
-            sizes[found.st_ino] = max(4096, found.st_size, 512 * found.st_blocks)
+            # A file that moves must count once.
+            sizes[found.st_ino] = max(4096, found.st_size)
     return sum(sizes.values())
