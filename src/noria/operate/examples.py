@@ -19,7 +19,8 @@ FILES: Final = Path(__file__).with_name("_example-files")
 PILLOW: Final = "pip install pillow"
 NETWORK: Final = "noria network up"
 NATIVE: Final = f"{NETWORK} --native    # in a group, leave this out"
-CONDA: Final = f"{NETWORK} --native --native-conda conda-forge    # in a group, leave this out"
+CONDA: Final = f"{NETWORK} --dir ../network --native --native-conda conda-forge  # in a group, leave this out"
+"""The network lies outside the project, whose files Snakemake's jobs would otherwise list."""
 
 
 @dataclass(frozen=True, slots=True)
