@@ -81,6 +81,9 @@ def deliver(outputs, names, links=None, listing=None):
         (["out/"], [], {"out/../b": "data"}, "'..'"),
         (["out/"], [], {"out/l/": "data"}, "is not among"),
         (["out/"], [], {"out/l": "data", "out/m": "out/l/.env"}, "neither an output nor was sent"),
+        (["b"], [], {"b": "b"}, "only to other links"),
+        (["out/"], [], {"out/l": "out/m", "out/m": "out/l"}, "only to other links"),
+        (["part/"], [], {"part/l": "part/sent"}, "neither an output nor was sent"),
         (["part/new"], [], {"part/new": "part"}, "neither an output nor was sent"),
         *(
             (["a"], [], {"a": target}, "neither an output nor was sent")

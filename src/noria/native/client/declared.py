@@ -26,6 +26,8 @@ from noria.work.results.decode import MalformedResult
 
 NAME_SHOWN: Final = 200
 LEAVES_MAX: Final = 2 * FILES_MAX
+HOPS_MAX: Final = 40
+"""Linux follows no longer chain of links."""
 
 
 class OutputListing(msgspec.Struct, forbid_unknown_fields=True):
@@ -111,7 +113,9 @@ def _check_links(
     """Allow only the targets that the miner has had. A later call would upload any other one."""
     if not links:
         return
-    sent = {ESCAPED.sub("", name) for name in expected.sent_names()}
+    names = (ESCAPED.sub("", name) for name in expected.sent_names())
+    # The outputs replace what was sent in their places.
+    sent = {name for name in names if not expected.declared.covers(name)}
     made = {
         step
         for top, output in returned.items()
@@ -126,6 +130,16 @@ def _check_links(
                 f"the link {name[:NAME_SHOWN]!r} leads to {target[:NAME_SHOWN]!r}, which is neither an "
                 "output nor was sent"
             )
+        if _is_endless(name, links):
+            raise _refusal(f"the link {name[:NAME_SHOWN]!r} leads only to other links")
+
+
+def _is_endless(name: str, links: Mapping[str, str]) -> bool:
+    for _ in range(HOPS_MAX):
+        name = links[name]
+        if name not in links:
+            return False
+    return True
 
 
 def _check_output(name: str, output: ReturnedOutput, path: Path, base: Path) -> None:
