@@ -73,6 +73,23 @@ DIFFERING = """
     rule variable:
         output: "variable"
         shell: "echo ${{RULE_WORD:-none}} > {output}"
+    rule variable_in_block:
+        output: "variable_in_block"
+        run:
+            print(os.environ.get("RULE_WORD"), file=open(output[0], "w"))
+    rule variable_in_script:
+        output: "variable_in_script"
+        shell: "awk -f tools/word.awk > {output}"
+    rule lacks_program:
+        output: "lacks_program"
+        shell: "cat <(no-such-tool) > {output}"
+    rule copies:
+        input: "store"
+        output: directory("copies")
+        shell: "cp -r {input} {output}"
+    rule guesses:
+        output: "guesses"
+        shell: "cp notes.txt {output}; exit 4"
     rule writes_outside:
         output: "../elsewhere"
         shell: "touch {output}"
@@ -104,6 +121,11 @@ REASONS = {
     "needs_edit": "an earlier job has changed its input 'edited.txt'",
     "outside": "it names '../far/a.txt', which its machine lacks",
     "variable": "it reads the variable RULE_WORD",
+    "variable_in_block": "it reads the variable RULE_WORD",
+    "variable_in_script": "it reads the variable RULE_WORD",
+    "lacks_program": "it starts 'no-such-tool', which its machine lacks",
+    "copies": "it uses 'store/.meta/index', which",
+    "guesses": "its command exited with status 4",
     "writes_outside": "it writes '../elsewhere'",
     "contained": "it names a container",
     "modules": "it names envmodules",
@@ -116,6 +138,11 @@ REASONS = {
 @pytest.mark.long
 def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
     files = {"edited.txt": "", "secret.txt": "content\n", ".private/key": "key\n", "../far/a.txt": "far\n"}
+    files |= {
+        "tools/word.awk": 'BEGIN {print ENVIRON["RULE_WORD"]}',
+        "store/.meta/index": "1",
+        "notes.txt": "",
+    }
     folder = project_with(tmp_path, DIFFERING, files)
     done = snakemake(folder, *REASONS, *IN_JAIL, "--keep-going")
     assert done.returncode == 1
@@ -123,6 +150,7 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
         assert f"{rule}: {reason}" in done.stdout.replace(" failed on Noria", ""), done.stdout
         assert not (folder / rule).exists()
     assert "leaves_index has written 'reads.bam.bai', which does not return" in done.stdout
+    assert "guesses may read these undeclared paths, so its machine gets them too: 'notes.txt'" in done.stdout
     assert "on stderr" in done.stdout
     assert "Traceback" not in done.stdout
     assert (folder / "logs/fails.log").read_text() == "the reason\n"

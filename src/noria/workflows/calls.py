@@ -13,11 +13,12 @@ from snakemake.io import is_flagged
 from noria.client.files.snapshot import RESERVED
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, sendable
+from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
 from noria.workflows.listing import LostFiles, is_inside, list_project
 from noria.workflows.orders import UNLISTED, JobOrder, Listed
 from noria.workflows.software import collation, environment_file
 from noria.workflows.steps import output_name, plan_step, product_name
+from noria.workflows.variables import refuse_read, refuse_set
 
 RUNNER_BYTES: Final = 256 << 20
 """A jail's own processes count towards a call's memory, but a rule's ``mem_mb`` does not allow for them."""
@@ -27,11 +28,15 @@ WHOLE: Final = "whole://"
 
 @dataclass(frozen=True, slots=True)
 class JobCall:
-    """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`."""
+    """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`.
+
+    `guessed` has the undeclared paths that it gets.
+    """
 
     options: dict[str, Any]
     order: JobOrder
     moved: list[tuple[str, Path]]
+    guessed: set[str]
 
 
 def members_of(job: Any) -> list[Any]:
@@ -54,6 +59,8 @@ class CallPlanner:
         self._shared = {normal_name(name.removeprefix(WHOLE)) for name in shared}
         self._dag = dag
         self._declared = declared
+        included = (Path(one.get_path_or_uri(secret_free=True)) for one in dag.workflow.included)
+        self._snakefiles = list(map(read_code, included))
         self._lost = lost
         self._collation = collation()
         self._job_count = -1
@@ -65,7 +72,7 @@ class CallPlanner:
         """Return a job's call, or raise `RuleRefused`."""
         self._note_products()
         members = members_of(job)
-        planned = {one: plan_step(one, self._declared) for one in members}
+        planned = {one: plan_step(one) for one in members}
         environments = set(map(environment_file, members))
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
@@ -83,7 +90,12 @@ class CallPlanner:
                 "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
             )
         words = [word for each in planned.values() for word in each.words]
-        named = named_paths(words, [name for each in planned.values() for name in each.sources], inputs)
+        sources = [name for each in planned.values() for name in each.sources]
+        named = named_paths(words, sources, inputs, self._is_made)
+        for each in planned.values():
+            known = {*self._declared, *each.step["env"]}
+            refuse_set(self._snakefiles, known)
+            refuse_read([each.code, *map(read_code, map(Path, named.code))], known)
         sent = inputs | sendable(named, lambda name: name not in products and self._is_steady(name))
         # Such a rule sees only its input on this machine too.
         is_minimal = all(str(one.rule.shadow_depth).endswith("minimal") for one in members)
@@ -102,13 +114,13 @@ class CallPlanner:
             "outputs": [*map(output_name, outputs), *logs],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
-        return JobCall(options, order, [(name, Path(name)) for name in sorted(moved)])
+        return JobCall(options, order, [(name, Path(name)) for name in sorted(moved)], sent - inputs)
 
     def _listing(self, named: NamedPaths, sent: set[str], products: set[str]) -> list[Listed]:
         """Return the paths that a job lacks, or raise `RuleRefused` if it names an unlisted folder."""
         whole = sent | self._shared
         listing = self._lost.listing(products)
-        for row in list_project([*sent, *products, *named.listed], products):
+        for row in list_project([*sent, *products, *named.listed], products, whole):
             name, size, _, _ = row
             if size == UNLISTED and not whole.isdisjoint(map(str, (name, *Path(name).parents))):
                 continue
@@ -117,7 +129,7 @@ class CallPlanner:
                     f"it names the folder {name!r}, which has too many files to show without sending them: "
                     "add that to the rule's input or to --noria-files, or make the rule local"
                 )
-            if size == UNLISTED and not is_hidden(name):
+            if size == UNLISTED and (name == "." or not is_hidden(name)):
                 self.unlisted.add(name)
             listing.append(row)
         return listing
@@ -132,6 +144,9 @@ class CallPlanner:
                 name = normal_name(file)
                 self._makers[name] = job, is_flagged(file, "temp")
                 self._written_folders.update(map(str, Path(name).parents))
+
+    def _is_made(self, name: str) -> bool:
+        return any(str(path) in self._makers for path in (name, *Path(name).parents))
 
     def _is_steady(self, name: str) -> bool:
         """Return whether a path is up to date, and no job of this run will change or remove it."""

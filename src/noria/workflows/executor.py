@@ -36,6 +36,7 @@ UNLISTED_FOLDERS: Final = (
     "there for an undeclared file may miss it: declare such files"
 )
 OUTDATED: Final = "some conda files are newer than the outputs: to make these again, pass --forcerun {rules}"
+GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 NOT_RETURNED: Final = (
     "{rule} has written {names}, which does not return: add it to the rule's output if you or a local rule "
     "need it"
@@ -63,6 +64,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
         self._is_cancelled = False
         self._warned: set[str] = set()
+        self._guessed: set[str] = set()
         if rules := outdated_rules(self.dag):
             logger.warning(f"noria: {OUTDATED.format(rules=' '.join(rules))}")
 
@@ -76,6 +78,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             # After a crash, Snakemake then distrusts any output that has already arrived.
             job.register()
             call = self._planner.plan(job)
+            self._announce(job.name, call.guessed)
             future = native.options(**call.options).submit(run_job, call.order, call.moved)
         except Exception as error:
             self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
@@ -144,6 +147,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if not all(job.is_shadow for job in members) and (names := self._lost.add(undeclared)):
             self._warn_once(info.job.name, NOT_RETURNED.format(rule=info.job.name, names=some(names)))
         self.report_job_success(info)
+
+    def _announce(self, rule: str, guessed: set[str]) -> None:
+        """Name each path that leaves this machine without being declared, once."""
+        if names := ", ".join(map(repr, sorted(guessed - self._guessed))):
+            self._guessed |= guessed
+            self.logger.warning(f"noria: {GUESSED.format(rule=rule, names=names)}")
 
     def _warn_once(self, topic: str, message: str) -> None:
         if topic not in self._warned:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import locale
 import os
 import resource
+import shlex
 import shutil
 import signal
 import sys
@@ -27,6 +28,11 @@ SEARCH_VARIABLE: Final = "SNAKEMAKE_PACKAGES"
 """The Python that runs a script, and the folders in which it finds Snakemake after its own packages."""
 CONDA_CONFLICTS: Final = ("R_LIBS", "PYTHONPATH", "PERLLIB", "PERL5LIB")
 """Snakemake removes these variables for a rule with a conda environment."""
+NOT_FOUND: Final = ".snakemake/noria/not-found"
+HANDLER_VARIABLE: Final = "BASH_FUNC_command_not_found_handle%%"
+HANDLER: Final = '() {{ echo "$1: command not found" >&2; echo "$1" >> {path}; return 127; }}'
+"""Bash goes on after a missing program in ``<(...)``, ``$(...)`` or a condition, so each one is noted."""
+LACKED: Final = "it starts {names}, which its machine lacks: add that to the rule's conda environment"
 USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "
     "--noria-files. If another rule writes it, add it to that rule's output too"
@@ -53,6 +59,8 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     try:
         for step in steps:
             _prepare(step)
+        os.makedirs(os.path.dirname(NOT_FOUND), exist_ok=True)
+        Path(NOT_FOUND).write_bytes(b"")
         sent = _versions()
         stand_ins.lay(order["listing"])
         base = _variables(order["has_conda"])
@@ -62,6 +70,8 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
             # A step that has read a stand-in often fails, and this is then the true cause.
             if used := stand_ins.used():
                 raise RuntimeError(USED.format(names=some(used))) from None
+            if lacked := sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())):
+                raise RuntimeError(LACKED.format(names=some(lacked))) from None
     finally:
         stand_ins.remove()
     return measures, _finish(steps, sent)
@@ -109,6 +119,7 @@ def _variables(has_conda: bool) -> dict[str, str]:
     variables = dict(os.environ)
     variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
     variables[PYTHON_VARIABLE] = sys.executable
+    variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
     variables[JAIL_PYTHON_VARIABLE] = sys.executable
     if has_conda:
         for name in CONDA_CONFLICTS:

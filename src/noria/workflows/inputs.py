@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import islice
+from itertools import filterfalse, islice
 from pathlib import Path
 from typing import Final
 
@@ -51,6 +51,8 @@ class NamedPaths:
         Those in the project, and the code beside its scripts.
     listed
         The project's folders that it may list, because a word or a pattern names them.
+    code
+        The scripts among the files, without those that only lie beside one.
     outside
         The others. They are not sent, because they may be the machine's own, or a data set that it offers.
     """
@@ -58,6 +60,7 @@ class NamedPaths:
     files: set[str] = field(default_factory=set)
     folders: set[str] = field(default_factory=set)
     listed: set[str] = field(default_factory=set)
+    code: set[str] = field(default_factory=set)
     outside: set[str] = field(default_factory=set)
 
 
@@ -73,6 +76,7 @@ def is_hidden(name: str) -> bool:
 
 def words_of(command: str) -> set[str]:
     """Return what may be a path in a shell's text."""
+    command = command.replace("${HOME}", "$HOME")
     return {*WORD.findall(command), *quoted_in(command)}
 
 
@@ -81,8 +85,13 @@ def quoted_in(source: str) -> set[str]:
     return {double or single for double, single in QUOTED.findall(source)}
 
 
-def named_paths(words: Iterable[str], scripts: Iterable[str], inputs: Iterable[str]) -> NamedPaths:
-    """Return the paths that `words` name, the code near these and `scripts`, and the indexes of `inputs`."""
+def named_paths(
+    words: Iterable[str], scripts: Iterable[str], inputs: Iterable[str], is_made: Callable[[str], bool]
+) -> NamedPaths:
+    """Return the paths that `words` name, the code near these and `scripts`, and the indexes of `inputs`.
+
+    Code that `is_made` by a rule names nothing, or a miner could choose the files that it gets.
+    """
     named = NamedPaths()
     words = set(words)
     for word in words:
@@ -92,9 +101,11 @@ def named_paths(words: Iterable[str], scripts: Iterable[str], inputs: Iterable[s
         indexes = (stem + suffix for stem in stems for suffix in INDEX_SUFFIXES)
         named.files.update(filter(os.path.isfile, indexes))
     code = {*map(normal_name, scripts), *(name for name in named.files if name.endswith(CODE_SUFFIXES))}
-    for name in code:
+    named.code.update(filterfalse(is_made, code))
+    named.files |= code
+    for name in named.code:
         folder = Path(name).parent
-        named.files.update([name, *_code_in(folder.absolute())])
+        named.files.update(_code_in(folder.absolute()))
         for word in quoted_in(read_code(Path(name))):
             _add_word(named, word)
             _add_word(named, str(folder / word))

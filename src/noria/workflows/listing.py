@@ -8,7 +8,7 @@ import stat
 import threading
 import time
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Set
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -26,8 +26,11 @@ LOST_MAX: Final = 100_000
 SIZE_MAX: Final = 1 << 40
 
 
-def list_project(near: Iterable[str], products: Collection[str]) -> list[Listed]:
-    """List the working folder without a job's `products`. The `near` paths' folders come first."""
+def list_project(near: Iterable[str], products: Collection[str], sent: Set[str]) -> list[Listed]:
+    """List the working folder without a job's `products`. The `near` paths' folders come first.
+
+    A hidden folder is entered only if it is near, or if a `sent` folder would silently lack it.
+    """
     first = {str(one) for name in near if is_inside(name) for one in (name, *Path(name).parents)}
     pending = deque(["."])
     listing: list[Listed] = []
@@ -46,7 +49,7 @@ def list_project(near: Iterable[str], products: Collection[str]) -> list[Listed]
             elif stat.S_ISDIR(status.st_mode):
                 if name in first:
                     pending.appendleft(name)
-                elif Path(name).name.startswith("."):
+                elif Path(name).name.startswith(".") and sent.isdisjoint(map(str, Path(name).parents)):
                     listing.append((name, UNLISTED, 0, 0))
                 else:
                     pending.append(name)

@@ -152,7 +152,10 @@ class _BlockPickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 
 def _texts(function: FunctionType, seen: set[FunctionType]) -> Iterator[str]:
-    """Yield the strings of a block and of the Snakefile's functions that it calls, with their globals'."""
+    """Yield the strings of a block and of the Snakefile's functions that it calls, with their globals'.
+
+    A string in code that reads variables also comes as a shell would name that variable.
+    """
     seen.add(function)
     pending = [function.__code__]
     while pending:
@@ -161,6 +164,8 @@ def _texts(function: FunctionType, seen: set[FunctionType]) -> Iterator[str]:
         for value in [*code.co_consts, *map(function.__globals__.get, code.co_names)]:
             if isinstance(value, str):
                 yield value
+                if value.isidentifier() and {"environ", "getenv"}.intersection(code.co_names):
+                    yield f"${value}"
             elif isinstance(value, FunctionType) and value not in seen and _is_beside(value, function):
                 yield from _texts(value, seen)
 

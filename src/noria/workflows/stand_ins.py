@@ -16,15 +16,18 @@ from noria.workflows.orders import UNLISTED, Listed
 
 ACCESS: Final = 0x1
 MODIFY: Final = 0x2
-CLOSE_NOWRITE: Final = 0x10
+CLOSE: Final = 0x8 | 0x10
+"""With and without the right to write. Reads through ``mmap`` cause no other event."""
 DELETE_SELF: Final = 0x400
 MOVE_SELF: Final = 0x800
 ONESHOT: Final = 0x80000000
-FILE_EVENTS: Final = ACCESS | MODIFY | CLOSE_NOWRITE | DELETE_SELF | MOVE_SELF | ONESHOT
+FILE_EVENTS: Final = ACCESS | MODIFY | CLOSE | DELETE_SELF | MOVE_SELF | ONESHOT
 """Only a file's first event matters: a program that replaces a file may then read it."""
 EVENT: Final = "iIII"
 """The events of files have no names. A queue that has overflowed ends with a negative number."""
 HEAD_BYTES: Final = 64
+MARK: Final = b"noria stand-in\xfe\xff"
+"""Ends each stand-in, and so outlasts a write that does not replace the content."""
 
 
 class StandIns:
@@ -69,7 +72,8 @@ class StandIns:
     def _lay_file(self, name: str, size: int, mode: int, time_ns: int) -> None:
         handle = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode | 0o600)
         try:
-            os.ftruncate(handle, size)
+            mark = _mark(size)
+            os.pwrite(handle, mark, size - len(mark))
             os.utime(handle, ns=(time_ns, time_ns))
             self._files[name] = os.fstat(handle)
         finally:
@@ -104,21 +108,29 @@ class StandIns:
         laid = self._files[name]
         if not laid.st_size or event & DELETE_SELF:
             return False
-        if event & MODIFY:
-            return _begins_with_hole(name, laid.st_size)
         try:
             now = os.lstat(name)
         except OSError:
-            # It has moved with its folder.
+            # It has moved, perhaps with its folder.
             return True
+        if event & MODIFY:
+            return now.st_ino != laid.st_ino or _has_remains(name, laid.st_size)
         return bool(event) or now.st_nlink > 1
 
 
-def _begins_with_hole(name: str, size: int) -> bool:
-    """Return whether a written stand-in was appended to, and not replaced."""
-    count = min(size, HEAD_BYTES)
+def _mark(size: int) -> bytes:
+    """Return the end of a stand-in, which is at most its second half."""
+    return MARK[max(len(MARK) - (size + 1) // 2, 0) :]
+
+
+def _has_remains(name: str, size: int) -> bool:
+    """Return whether a written stand-in was appended to or edited, and not replaced."""
+    mark = _mark(size)
+    hole = bytes(min(size - len(mark), HEAD_BYTES))
     try:
         with open(name, "rb") as file:
-            return file.read(count) == bytes(count)
+            head = file.read(len(hole))
+            file.seek(size - len(mark))
+            return (bool(hole) and head == hole) or file.read(len(mark)) == mark
     except OSError:
-        return False
+        return True

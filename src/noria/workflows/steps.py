@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import inspect
-import os
-import re
 import shlex
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import FunctionType
@@ -33,11 +31,6 @@ THREAD_VARIABLES: Final = tuple(
     for library in ("OMP_NUM", "GOTO_NUM", "OPENBLAS_NUM", "MKL_NUM", "VECLIB_MAXIMUM", "NUMEXPR_NUM")
 )
 SCRATCH_VARIABLES: Final = ("TMPDIR", "TMP", "TEMPDIR", "TEMP")
-MACHINES_VARIABLES: Final = re.compile(
-    r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|\w*PATH|CONDA_\w+|CUDA_\w+|NORIA_\w+"
-)
-"""These describe a machine, so each has its own."""
-VARIABLE: Final = re.compile(r"""(?:\$\{?|(?:environ(?:\.get)?|getenv|ENV)[\[(]\s*["'])([A-Za-z_]\w*)""")
 CACHED: Final = f"{STATE}/sources"
 """A jail's name for Snakemake's cache of sources, into which ``workflow.source_path`` points."""
 LOCAL: Final = "make the rule local with `localrule: True`"
@@ -45,16 +38,17 @@ LOCAL: Final = "make the rule local with `localrule: True`"
 
 @dataclass(frozen=True, slots=True)
 class PlannedStep:
-    """A rule's step, with the `words` that may name files, its `sources`, and the `cached` files in it."""
+    """A rule's step, with its `code`, the `words` that may name files, its `sources` and `cached` files."""
 
     step: RuleStep
+    code: str
     words: set[str]
     sources: list[str]
     cached: list[str]
 
 
-def plan_step(job: Any, declared: Collection[str]) -> PlannedStep:
-    """Plan a job that is no group. It gets the `declared` variables. Raise `RuleRefused` if it may differ."""
+def plan_step(job: Any) -> PlannedStep:
+    """Plan a job that is no group. Raise `RuleRefused` if it may differ."""
     _refuse_unsupported(job)
     cached: dict[str, str] = {}
     arguments = _arguments(job, cached)
@@ -84,9 +78,9 @@ def plan_step(job: Any, declared: Collection[str]) -> PlannedStep:
     first = commands[0]
     parameters = list(_strings(arguments["params"]))
     shell_text = "\n".join([shell._process_prefix or "", first.shell_text])
-    _refuse_variables(f"{shell_text}\n{first.source}", {*declared, *step["env"]})
+    code = f"{shell_text}\n{first.source}"
     words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
-    return PlannedStep(step, words, list(first.paths), list(map(normal_name, cached.values())))
+    return PlannedStep(step, code, words, list(first.paths), list(map(normal_name, cached.values())))
 
 
 def output_name(file: Any) -> str:
@@ -121,14 +115,6 @@ def _refuse_unsupported(job: Any) -> None:
         raise RuleRefused(f"Noria runs no service() outputs: {LOCAL}, like those that use it")
     if any(file.is_storage and not file.storage_object.retrieve for file in (*job.input, *job.output)):
         raise RuleRefused(f"it reads or writes a storage itself: drop retrieve=False, or {LOCAL}")
-
-
-def _refuse_variables(code: str, known: Collection[str]) -> None:
-    for name in VARIABLE.findall(code):
-        if name in os.environ and name not in known and not MACHINES_VARIABLES.fullmatch(name):
-            raise RuleRefused(
-                f"it reads the variable {name}, which jobs do not get: pass --envvars {name}, or unset it"
-            )
 
 
 def _variables(threads: int, scratch: str) -> dict[str, str]:
