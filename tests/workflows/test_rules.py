@@ -67,6 +67,18 @@ DIFFERING = """
         input: "edits", "edited.txt"
         output: "needs_edit"
         shell: "cat {input} > {output}"
+    rule tidies:
+        input: "tables"
+        output: "tidies"
+        shell: "echo new > tables/a; rm $(echo kcol | rev); touch {output}"
+    rule needs_table:
+        input: "tidies", "tables"
+        output: "needs_table"
+        shell: "cat tables/* > {output}"
+    rule needs_lock:
+        input: "tidies"
+        output: "needs_lock"
+        shell: "test -e lock || exit 5; touch {output}"
     rule outside:
         output: "outside"
         shell: "(ls ../far/*.txt || true) | wc -l > {output}"
@@ -119,6 +131,8 @@ REASONS = {
     "lists_hidden": "its command exited with status 2",
     "needs_index": "it uses 'reads.bam.bai', which",
     "needs_edit": "an earlier job has changed its input 'edited.txt'",
+    "needs_table": "an earlier job has changed its input 'tables/a'",
+    "needs_lock": "its command exited with status 5",
     "outside": "it names '../far/a.txt', which its machine lacks",
     "variable": "it reads the variable RULE_WORD",
     "variable_in_block": "it reads the variable RULE_WORD",
@@ -143,13 +157,14 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
         "store/.meta/index": "1",
         "notes.txt": "",
     }
+    files |= {"tables/a": "old", "lock": "held"}
     folder = project_with(tmp_path, DIFFERING, files)
     done = snakemake(folder, *REASONS, *IN_JAIL, "--keep-going")
     assert done.returncode == 1
     for rule, reason in REASONS.items():
         assert f"{rule}: {reason}" in done.stdout.replace(" failed on Noria", ""), done.stdout
         assert not (folder / rule).exists()
-    assert "leaves_index has written 'reads.bam.bai', which does not return" in done.stdout
+    assert "leaves_index has written or removed 'reads.bam.bai', which does not return" in done.stdout
     assert "guesses may read these undeclared paths, so its machine gets them too: 'notes.txt'" in done.stdout
     assert "on stderr" in done.stdout
     assert "Traceback" not in done.stdout

@@ -84,7 +84,7 @@ class CallPlanner:
         inputs |= {
             normal_name(file) for file in outputs if is_flagged(file, "update") and Path(file).exists()
         }
-        if edited := sorted(filter(self._lost.holds, inputs)):
+        if edited := self._lost.outdated(inputs | self._shared):
             raise RuleRefused(
                 f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
                 "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
@@ -122,6 +122,8 @@ class CallPlanner:
         listing = self._lost.listing(products)
         for row in list_project([*sent, *products, *named.listed], products, whole):
             name, size, _, _ = row
+            if self._lost.is_removed(name):
+                continue
             if size == UNLISTED and not whole.isdisjoint(map(str, (name, *Path(name).parents))):
                 continue
             if size == UNLISTED and name in named.listed:
@@ -151,6 +153,8 @@ class CallPlanner:
     def _is_steady(self, name: str) -> bool:
         """Return whether a path is up to date, and no job of this run will change or remove it."""
         if name in self._written_folders or self._lost.holds(name):
+            return False
+        if Path(name).is_dir() and self._lost.outdated({name}):
             return False
         for path in (name, *map(str, Path(name).parents)):
             job, is_temporary = self._makers.get(path, (None, False))

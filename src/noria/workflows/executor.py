@@ -38,8 +38,8 @@ UNLISTED_FOLDERS: Final = (
 OUTDATED: Final = "some conda files are newer than the outputs: to make these again, pass --forcerun {rules}"
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 NOT_RETURNED: Final = (
-    "{rule} has written {names}, which does not return: add it to the rule's output if you or a local rule "
-    "need it"
+    "{rule} has written or removed {names}, which does not return: add it to the rule's output if you or "
+    "a local rule need it"
 )
 
 

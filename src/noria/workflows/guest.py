@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.orders import JobOrder, JobReport, Measure, RuleStep
+from noria.workflows.orders import REMOVED, JobOrder, JobReport, Measure, RuleStep
 from noria.workflows.stand_ins import StandIns
 
 OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
@@ -72,9 +72,10 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
                 raise RuntimeError(USED.format(names=some(used))) from None
             if lacked := sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())):
                 raise RuntimeError(LACKED.format(names=some(lacked))) from None
+        gone = [*stand_ins.gone(), *(name for name in sent if not os.path.lexists(name))]
     finally:
         stand_ins.remove()
-    return measures, _finish(steps, sent)
+    return measures, _finish(steps, sent, gone)
 
 
 def some(names: list[str]) -> str:
@@ -192,11 +193,14 @@ def _versions() -> dict[str, tuple[int, int]]:
     return found
 
 
-def _finish(steps: list[RuleStep], sent: dict[str, tuple[int, int]]) -> list[tuple[str, int]]:
-    """Return the undeclared files that the steps have written."""
+def _finish(
+    steps: list[RuleStep], sent: dict[str, tuple[int, int]], gone: list[str]
+) -> list[tuple[str, int]]:
+    """Return the undeclared files that the steps have written, or that are `gone`."""
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
     products = tuple(f"{name}/" for step in steps for name in step["products"])
     written = [(name, version[0]) for name, version in _versions().items() if sent.get(name) != version]
+    written += [(name, REMOVED) for name in gone]
     undeclared = [(name, size) for name, size in written if not f"{name}/".startswith(products)]
     return undeclared[:UNDECLARED_MAX]

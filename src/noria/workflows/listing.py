@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.primitives.disk.files import write_atomically
-from noria.workflows.orders import FOLDER, UNLISTED, Listed
+from noria.workflows.orders import FOLDER, REMOVED, UNLISTED, Listed
 
 STATE: Final = Path(".snakemake/noria")
 ENTRIES_MAX: Final = 4000
@@ -113,6 +113,16 @@ class LostFiles:
         except OSError:
             return True
 
+    def is_removed(self, name: str) -> bool:
+        """Return whether a job has removed a file that this machine still has."""
+        return self.holds(name) and self._files.get(name, (0, 0))[0] == REMOVED
+
+    def outdated(self, paths: Set[str]) -> list[str]:
+        """Return this machine's files at or below the `paths` that a job has since changed or removed."""
+        starts = tuple("" if path == "." else f"{path}/" for path in paths)
+        below = (name for name in list(self._files) if f"{name}/".startswith(starts))
+        return sorted(name for name in below if os.path.lexists(name) and self.holds(name))
+
     def listing(self, products: Collection[str]) -> list[Listed]:
         """Return the latest of these files, except for a job's own `products`."""
         latest = list(self._files.items())[-ENTRIES_MAX:]
@@ -120,10 +130,10 @@ class LostFiles:
         return [
             (name, size, 0o644, time_ns)
             for name, (size, time_ns) in latest
-            if not f"{name}/".startswith(own) and self.holds(name)
+            if size != REMOVED and not f"{name}/".startswith(own) and self.holds(name)
         ]
 
 
 def _is_plausible(name: str, size: int) -> bool:
     is_normal = name.isprintable() and len(name) < 1024 and name == os.path.normpath(name)
-    return is_normal and is_inside(name) and 0 <= size <= SIZE_MAX
+    return is_normal and is_inside(name) and (0 <= size <= SIZE_MAX or size == REMOVED)

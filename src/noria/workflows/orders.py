@@ -10,10 +10,13 @@ FOLDER = -1
 UNLISTED = -2
 """A folder whose entries the listing leaves out."""
 
+REMOVED = -3
+"""The size in a report of a file that a job has removed. No listing has it."""
+
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
 JobReport: TypeAlias = tuple[list[list[Measure]], list[tuple[str, int]]]
-"""The measures of each step, and the names and sizes of the undeclared files that the job has written."""
+"""The measures of each step, and the names and sizes of the undeclared files that the job has changed."""
 
 
 class RuleStep(TypedDict):

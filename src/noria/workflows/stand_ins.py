@@ -60,6 +60,10 @@ class StandIns:
         first = self._first_events()
         return sorted(name for name in self._files if self._is_used(name, first.get(name, 0)))
 
+    def gone(self) -> list[str]:
+        """Return the stand-ins that a step has removed."""
+        return [name for name in self._files if not os.path.lexists(name)]
+
     def remove(self) -> None:
         """Stop watching, and remove the stand-ins that no step has replaced."""
         os.close(self._events)
