@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, NoMachine
+from noria.native.client.job import installations
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.conda.channel import SUBDIR
 from tests.native.conda.projects import forge as forge
@@ -47,7 +48,7 @@ def greet(number):
     return subprocess.check_output("hello; sleep 0.2", shell=True, text=True).split(), number
 
 
-def test_two_miners_install_once_and_a_resumed_run_keeps_its_lock(forge):
+def test_two_miners_install_once_and_a_resumed_run_keeps_its_lock(forge, monkeypatch):
     forge.add("hello", depends=["base"])
     forge.add("base")
     write_environment("hello")
@@ -65,7 +66,14 @@ def test_two_miners_install_once_and_a_resumed_run_keeps_its_lock(forge):
             ]
         return [each.done for each in executor.stats().assignments]
 
+    lines = []
+    monkeypatch.setattr(installations, "FIRST_SECONDS", 0)
+    monkeypatch.setattr(installations, "say", lines.append)
+    forge.on_request = lambda handler: (
+        handler.path.endswith("0.tar.bz2") and wait_for("a line", lambda: lines, 60)
+    )
     done = run(8)
+    assert " says: downloading conda package 1 of 2" in lines[0]
     assert (len(done), sum(done), all(done)) == (2, 8, True)
     publish_later(forge, "hello", "2")
     assert sum(run(11)) == 3

@@ -42,6 +42,7 @@ from noria.native.client.conda.lock_files import LockedEnvironment
 from noria.native.client.connections.option import owner_list
 from noria.native.client.detached.option import detach_seconds
 from noria.native.client.executor import NativeExecutor
+from noria.native.client.job.installations import drop_line, lines_to
 from noria.native.client.limits import NativeCallOptions, limits_of
 from noria.native.client.requirements import PackageResolver
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
@@ -326,16 +327,17 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         return NativeExecutor.local(**of_calls)
     options = job.options
     make = NativeExecutor if detachment is None else partial(DetachedCommandExecutor, detachment)
-    return make(
-        budget=job.budget,
-        node=options.get("node"),
-        replicas=options.get("replicas"),
-        max_price=options.get("max_price"),
-        miners=options.get("miners"),
-        labels=command.labels,
-        deadline=options.get("deadline"),
-        patience=options.get("patience"),
-        wallet=options.get("wallet"),
-        title=options.get("title") or " ".join(command.template)[:100],
-        **of_calls,
-    )
+    with lines_to(drop_line if job.reporter.shows_progress else job.reporter.note):
+        return make(
+            budget=job.budget,
+            node=options.get("node"),
+            replicas=options.get("replicas"),
+            max_price=options.get("max_price"),
+            miners=options.get("miners"),
+            labels=command.labels,
+            deadline=options.get("deadline"),
+            patience=options.get("patience"),
+            wallet=options.get("wallet"),
+            title=options.get("title") or " ".join(command.template)[:100],
+            **of_calls,
+        )

@@ -58,6 +58,7 @@ from noria.native.client.connections.option import Entries, owner_list, require_
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.job.installations import line_receiver
 from noria.native.client.job.limit import check_limit
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
@@ -282,6 +283,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         native.send_initargs(run.folder if run else None)
         self._detached = self._detached_thread(settings, run, seconds, per_call.connect)
         job = self._detached or _job_thread(settings, native.files, patience, per_call.connect)
+        is_silent = progress is False and logs is False
+        job.on_installation = line_receiver(prints=console is None and not is_silent)
         native.wish = job.wish
         native.executor_wish = job.wish
         self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE, run)

@@ -36,6 +36,7 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall
 from noria.native.client.assignment.ahead import AHEAD_CALLS, may_go_ahead
+from noria.native.client.job.installations import drop_line
 from noria.native.client.job.recruiting import LateHiring
 from noria.native.client.job.runner import NativeJob
 from noria.native.client.job.watchdog import QUEUE_SECONDS, WARN_SECONDS
@@ -148,6 +149,8 @@ class NativeJobThread(JobThread):
     ----------
     on_hired
         Called in the thread of the results, once `calls_at_once` knows the job's miners.
+    on_installation
+        Called in that thread now and then, with a line on what the miners install.
     """
 
     def __init__(
@@ -166,6 +169,7 @@ class NativeJobThread(JobThread):
         """The offers of the job's miners, or before that of all that it could hire."""
         self._surveying = asyncio.Lock()
         self.on_hired: Callable[[], None] = lambda: None
+        self.on_installation: Callable[[str], None] = drop_line
         self._software = SoftwareSurvey(self._ask_about)
         super().__init__(settings, is_paused)
         self._sleepers: Sleepers | None = None
@@ -285,6 +289,7 @@ class NativeJobThread(JobThread):
                 waiting=self._warn_waiting,
                 budget=partial(self._warn, kind=BudgetRunsOut),
                 miners=self._warn_network,
+                installing=lambda line: self._threads.deliver(partial(self.on_installation, line)),
             ),
             queue_seconds=self._queue_seconds,
             is_paused=self._is_paused,

@@ -30,6 +30,8 @@ class JobNotices:
     miners
         Called once for each unreachable miner, once if all are out of reach, once if local runs replace
         miners, and at the end for each miner that the chain has paid more than its receipts.
+    installing
+        Called now and then while miners install the packages of native calls.
     void
         Called for each returned result that turns out wrong or doubtful, in a job without audits.
     """
@@ -40,6 +42,7 @@ class JobNotices:
     machine: Callable[[str], None] = _ignore
     waiting: Callable[[str], None] = _ignore
     miners: Callable[[str], None] = _ignore
+    installing: Callable[[str], None] = _ignore
     void: Callable[[str], None] = _ignore
 
 

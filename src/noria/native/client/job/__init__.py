@@ -9,6 +9,7 @@
 - `limit` keeps the calls that run at once within ``max_running``.
 - `failures` keeps retries and further calls from failing machines, which `streaks` finds.
 - `funding` says which miners can be paid, raises their caps, and asks for top-ups.
+- `installations` says what the miners install.
 - `watchdog` lets time pass, and ends a job that makes no progress.
 - `waits` says why each call waits.
 - `recruiting` hires the machines that come later, and `absences` lets calls wait for those that sleep.

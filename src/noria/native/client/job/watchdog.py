@@ -15,6 +15,7 @@ from noria.market.requester.progress import explain_progress
 from noria.market.requester.status import JobView, as_prose, rough_duration
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.funding import NativeFunding
+from noria.native.client.job.installations import InstallationLines
 from noria.native.client.job.units import LOOKAHEAD_UNITS, NativeUnitTable
 
 TICK_SECONDS_MAX: Final = 1.0
@@ -86,6 +87,7 @@ class NativeWatchdog:
         self._units = units
         self._funding = funding
         self._notices = notices
+        self._installations = InstallationLines(notices.installing)
         self._view = view
         self._is_paused = is_paused
         self._queue_seconds = queue_seconds
@@ -104,6 +106,8 @@ class NativeWatchdog:
         for assignment in assignments:
             assignment.inbox.set_idle(not self._units.open)
             assignment.watch(seconds, is_online=is_online)
+        started = [each for each in assignments if each.channel.is_ready and each.report.running]
+        self._installations.advance(self._ticked_at, {one.claimant.miner: one.report.note for one in started})
         if (problem := self.disk_problem) and problem != PAUSED:
             self._warn_once(self._notices.machine, problem)
         progress = self._units.counts.done, self._units.counts.failed, self._lifecycle.roster.line.new_bytes
