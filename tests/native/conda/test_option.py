@@ -101,6 +101,10 @@ def test_an_output_folder_belongs_to_one_lock(forge, hello):
     assert run("--conda", hello).stdout == "hello 1.0\nfile\n"
     publish_later(forge, "hello", "2")
     assert "1 done before" in run("--conda", hello).stderr
+    text = Path(hello).read_text()
+    assert_one_line_error(run("--conda", write_environment("hello=2")), 2, "undo the change")
+    Path(hello).write_text(text)
+    assert "1 done before" in run("--conda", hello).stderr
     Path(f"{hello}.{SUBDIR}.lock").unlink()
     assert_one_line_error(run("--conda", hello), 2, "another lock")
     assert_one_line_error(run("--conda", ""), 2, "--conda names no file")

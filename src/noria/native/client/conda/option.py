@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from noria.client.files.output import expanded, say
 from noria.native.client.conda.lock_files import (
@@ -34,6 +34,8 @@ from noria.native.conda.locks import SUBDIRS
 from noria.primitives.errors import InvalidOption
 
 CondaOption: TypeAlias = str | os.PathLike[str] | Sequence[str]
+USED: Final = "used-"
+"""Begins the name of a run folder's copy of a file's lock, which outlasts a change to the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,8 +134,9 @@ class CondaLocks:
         try:
             if isinstance(source, CondaFile):
                 return self._of_file(source, target)
-            environment = self._kept(source, target) or LockedEnvironment(solve(source, target, "conda"))
-            self._keep(source, target, environment)
+            environment = self._kept(source.digest, target)
+            environment = environment or LockedEnvironment(solve(source, target, "conda"))
+            self._keep(source.digest, target, environment)
         except RecipeError as error:
             raise error.about(subject) from None
         return environment
@@ -144,6 +147,7 @@ class CondaLocks:
         text_digest = hashlib.sha256(file.text.encode()).hexdigest()
         origin, stored = read_lock(place) or (None, LockedEnvironment())
         if origin is not None and origin.text == text_digest:
+            self._keep(USED + origin.recipe, target, stored)
             return stored
         try:
             recipe = recipe_of_text(file.text, target.subdir)
@@ -154,7 +158,12 @@ class CondaLocks:
         if lock := stated_lock(recipe):
             return LockedEnvironment(lock)
         is_current = origin is not None and origin.recipe == recipe.digest
-        earlier = stored if is_current else self._kept(recipe, target)
+        earlier = stored if is_current else self._kept(recipe.digest, target)
+        if earlier is None and origin is not None:
+            # A change has been undone. A deleted lock, in contrast, asks for newer packages.
+            earlier = self._kept(USED + recipe.digest, target)
+            if earlier is not None:
+                say(f"{file.name} is as in an earlier run, so it gets that run's packages again")
         for note in recipe.notes:
             say(f"{file.name}: {note}")
         if earlier is None and origin is not None:
@@ -162,10 +171,11 @@ class CondaLocks:
         lock = solve(recipe, target, file.name) if earlier is None else earlier.lock
         environment = LockedEnvironment(lock, recipe.variables)
         origin = LockOrigin(text_digest, recipe.digest, environment.digest, recipe.variables)
+        self._keep(USED + recipe.digest, target, environment)
         try:
             write_lock(place, origin, environment)
         except OSError as error:
-            self._keep(recipe, target, LockedEnvironment(lock))
+            self._keep(recipe.digest, target, LockedEnvironment(lock))
             outcome = f"cannot write {shown} ({error.strerror}), so other runs may get other versions"
         else:
             outcome = f"locked {len(lock):,} {'package' if len(lock) == 1 else 'packages'} in {shown}"
@@ -173,19 +183,19 @@ class CondaLocks:
             say(f"{file.name}: {outcome}")
         return environment
 
-    def _kept(self, recipe: CondaRecipe, target: SolveTarget) -> LockedEnvironment | None:
-        found = None if self._folder is None else read_lock(lock_path(self._folder / recipe.digest, target))
+    def _kept(self, name: str, target: SolveTarget) -> LockedEnvironment | None:
+        found = None if self._folder is None else read_lock(lock_path(self._folder / name, target))
         return None if found is None else found[1]
 
-    def _keep(self, recipe: CondaRecipe, target: SolveTarget, environment: LockedEnvironment) -> None:
+    def _keep(self, name: str, target: SolveTarget, environment: LockedEnvironment) -> None:
         if self._folder is None:
             return
         # The resume folder reports a full or read-only disk itself, and a lost lock is noticed by its hash.
         with suppress(OSError):
             self._folder.parent.mkdir(0o700, parents=True, exist_ok=True)
             self._folder.mkdir(exist_ok=True)
-            origin = LockOrigin("", recipe.digest, environment.digest)
-            write_lock(lock_path(self._folder / recipe.digest, target), origin, environment)
+            origin = LockOrigin("", name.removeprefix(USED), environment.digest, environment.variables)
+            write_lock(lock_path(self._folder / name, target), origin, environment)
 
 
 @dataclass(frozen=True, slots=True)
