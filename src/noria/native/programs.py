@@ -10,7 +10,8 @@ from typing import Final
 
 SCRIPT_BYTES_MAX: Final = 1 << 20
 HOW_TO_ADD: Final = (
-    "install it, or use --native-path; if a Python package has it, name that in packages= or --packages"
+    "install it, or use --native-path; if a Python package has it, name that in packages= or --packages; "
+    "if a conda package has it, use conda= or --conda"
 )
 """The remedies for a command that a machine lacks."""
 _PYTHON: Final = re.compile(rb"#!(/bin/sh\n'''exec' .*python.*\n' '''|.*/python[\w.]*(?: .*)?)\n")

@@ -88,6 +88,9 @@ def write_settings(file: Path, changes: Mapping[str, Any]) -> None:
 def describe_settings(values: Mapping[str, Any]) -> str:
     """Return settings on one line, in the file's notation and without secrets."""
     secrets = {each.name for each in fields(NodeConfig) if not each.repr}
+    # Only a channel's URL can hold a token, and every URL has one of these characters.
+    if not {"=", ":", "/"} & set(str(values.get("native_conda"))):
+        secrets.discard("native_conda")
     return ", ".join(_line(name, HIDDEN if name in secrets else value) for name, value in values.items())
 
 

@@ -14,6 +14,7 @@ from noria.client.providers.saved_network import load_network
 from noria.execution.spec.chain_spec import REHEARSAL_KIND, ChainSpec
 from noria.light.genesis import genesis_root_of
 from noria.node.config import NodeConfig
+from noria.node.config_file import describe_settings
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.public_genesis import REHEARSAL
 from noria.node.services.native import start_native
@@ -205,3 +206,24 @@ def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(comp
     crashed = checksum_address(read_account(last.folder).address)
     wait_for("a warning", lambda: absent() == [crashed], 2 * LIMIT_SECONDS, pause=5)
     assert "Segmentation fault" in (last.folder / "crash.log").read_text()
+
+
+@pytest.mark.parametrize(
+    ("channels", "option", "shown"),
+    [
+        ("conda-forge", " --native-conda conda-forge", "conda-forge"),
+        (
+            "conda-forge,lab=https://u:token@example.org/lab",
+            " --native-conda conda-forge,lab=URL",
+            "(hidden)",
+        ),
+        ("none", "", "none"),
+    ],
+)
+def test_conda_channels_are_shown_without_urls(
+    tmp_path: Path, channels: str, option: str, shown: str
+) -> None:
+    settings = {"native": True, "native_conda": channels}
+    member = with_options(tmp_path, Member("uni", "hbqy7rk2va6hm3xe"), settings, print)
+    assert member.join_command("LINE") == f"noria network join LINE --native{option}"
+    assert describe_settings({"native_conda": channels}) == f'native_conda = "{shown}"'

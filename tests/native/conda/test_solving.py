@@ -114,12 +114,15 @@ def test_the_channel_completes_the_hashes_of_an_explicit_lock(forge):
 def test_each_failure_of_the_solver_has_its_remedy(forge, monkeypatch):
     forge.add("a", depends=["b"])
     forge.add("b")
+    forge.add("c", depends=["b 7"])
     monkeypatch.setenv(
         "NORIA_CONDA_CHANNELS", f"{forge.option},typo={forge.url.replace('//', '//u:secret@')}-typo"
     )
     monkeypatch.setattr(solving, "LOCK_LINES_MAX", 1)
     for packages, words in (
-        (["a=7"], "(?s)has no solution .* glibc 2.28 .*--from-history.*a 7"),
+        (["a=7"], "needs a 7.*, which does not exist .* glibc 2.28 .*--from-history"),
+        (["r-bot"], "needs r-bot, which does not exist"),
+        (["c"], "(?s)has no solution .* glibc 2.28 .*--from-history.*b ==7"),
         (["a[b"], "in place of a package"),
         (["typo::a"], "channel that is unknown or out of reach"),
         (["a[channel=elsewhere]"], "write it as CHANNEL::NAME"),

@@ -38,6 +38,8 @@ FORMAT: Final = "conda environment 1"
 RETRY_SECONDS: Final = 60
 """Calls share a failure for this long, or for `RETRY_FACTOR` times as long as it has taken."""
 RETRY_FACTOR: Final = 4
+RETRY_SECONDS_MAX: Final = 600
+"""The cause may pass, as a lost network does, and every member waits for the next attempt."""
 LOCKS_MAX: Final = 64
 """The failures of so many locks are remembered."""
 NAME: Final = "the conda environment"
@@ -73,7 +75,8 @@ class _LockProgress:
         except MachineFailure as error:
             if (now := time.monotonic()) >= self.retry_at:
                 self.failure = NodeFault if isinstance(error, NodeFault) else MachineFailure, str(error)
-                self.retry_at = now + max(RETRY_SECONDS, RETRY_FACTOR * (now - began))
+                pause = max(RETRY_SECONDS, RETRY_FACTOR * (now - began))
+                self.retry_at = now + min(pause, RETRY_SECONDS_MAX)
             raise
 
 

@@ -165,13 +165,25 @@ class WheelCache:
                         return
                     # Packages that exceed the cache would do so on the other machines too.
                     failure = NodeFault if fits_alone else MachineFailure
-                    raise failure(f"no space for {line}: free the disk, or raise --native-storage")
+                    raise failure(f"no space for {line}: {self._shortage(size)}")
                 oldest = min(idle, key=lambda wheel: wheel.stat().st_mtime)
                 del self._sizes[oldest]
                 # Links would keep the files, and a half-removed folder must not count as installed.
                 for folder in (oldest, *(set(self._trees.iterdir()) - self._users.keys())):
                     # NFS keeps a wheel that an agent is still fetching, and with it its folder.
                     shutil.rmtree(folder.rename(staging / f"old-{os.urandom(8).hex()}"), ignore_errors=True)
+
+    def _shortage(self, size: int) -> str:
+        """Say whether the quota or the disk keeps `size` bytes out, and what to do."""
+        others = sum(self._sizes.values()) + sum(self._staged.values()) - size
+        if others + size > self._bytes_max:
+            return (
+                f"it needs at least {size >> 20:,} MiB beside {others >> 20:,} MiB of other packages, and "
+                f"their share of the quota is {self._bytes_max >> 20:,} MiB: raise --native-storage"
+            )
+        free = shutil.disk_usage(self._wheels).free
+        reserve = self._reserve_bytes or FREE_BYTES_MIN
+        return f"the disk has {free >> 20:,} MiB free, and must keep {reserve >> 20:,} MiB: free the disk"
 
 
 def _key(*words: str) -> str:

@@ -259,4 +259,7 @@ def _explain(answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget) 
         remedy = "if the miners' drivers are newer, set CONDA_OVERRIDE_CUDA to their version of CUDA"
     elif USUAL not in channels:
         remedy = f"add {USUAL} to its channels, or {remedy}"
-    return f"has no solution for {target} with glibc 2.28 in {', '.join(channels)}: {remedy}.\n{problem}"
+    place = f"for {target} with glibc 2.28 in {', '.join(channels)}"
+    if missing := re.search(r"No candidates were found for (.+?)(?: \*)?\.?$", problem):
+        return f"needs {missing[1]}, which does not exist {place}: {remedy}"
+    return f"has no solution {place}: {remedy}.\n{problem}"

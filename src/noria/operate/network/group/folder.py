@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -142,7 +143,15 @@ class Member(msgspec.Struct, frozen=True):
         native = " --native" if self.is_native else ""
         # An application needs three hosts, so a group's host is of no use alone.
         hosting = " --hosting" if self.settings.get("hosting") and not self.is_public else ""
-        return f"noria network join {line}{native}{hosting}"
+        return f"noria network join {line}{native}{self._conda_option()}{hosting}"
+
+    def _conda_option(self) -> str:
+        """Return the option for this member's conda channels. A URL may hold a token, so none is shown."""
+        entries = (self.settings.get("native_conda") or "").split(",")
+        names = [re.sub(r"(?s)=.*", "=URL", entry).strip() for entry in entries]
+        return (
+            f" --native-conda {','.join(names)}" if self.is_native and names not in ([""], ["none"]) else ""
+        )
 
     def group_keys(self) -> GroupKeys:
         """Return the keys with which members greet each other."""
