@@ -22,6 +22,7 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     labels: str | None = _text("Use only machines with all these labels.", "LABEL,...")
     connect: str | None = _text("The servers that rules may reach.", "HOST[:PORT],...")
     files: str | None = _text("Files and folders that every job gets beside its input.", "PATH,...")
+    conda: str | None = _text("The environment's file or folder for rules without their own.", "PATH")
     packages: str | None = _text("Installed Python packages that jobs get beside the imported.", "NAME,...")
 
 

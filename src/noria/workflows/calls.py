@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -37,6 +37,14 @@ class JobCall:
     order: JobOrder
     moved: list[tuple[str, Path]]
     guessed: set[str]
+
+    def within(self, environment: Path | None) -> JobCall:
+        """Return the call with an `environment`, unless it has its own."""
+        if environment is None or self.order["has_conda"]:
+            return self
+        order = self.order.copy()
+        order["has_conda"] = True
+        return replace(self, options=self.options | {"conda": environment}, order=order)
 
 
 def members_of(job: Any) -> list[Any]:

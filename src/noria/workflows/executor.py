@@ -7,6 +7,7 @@ import sys
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -20,12 +21,28 @@ from noria.native.client.future import NativeFuture
 from noria.native.jail.worker import LOST
 from noria.primitives.errors import Error
 from noria.work.results.decode import printable
-from noria.workflows.calls import CallPlanner, members_of
+from noria.workflows.activated import activated_with, pin_file_of
+from noria.workflows.calls import CallPlanner, JobCall, members_of
+from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import run_job, some
 from noria.workflows.listing import LostFiles
 from noria.workflows.orders import JobReport
-from noria.workflows.results import clear_products, place_logs, reason_of, write_benchmark
-from noria.workflows.software import imported_packages, locale_variables, outdated_rules, uses_conda
+from noria.workflows.results import (
+    clear_products,
+    hints_for,
+    lacked_programs,
+    place_logs,
+    reason_of,
+    write_benchmark,
+)
+from noria.workflows.software import (
+    common_environment,
+    imported_packages,
+    locale_variables,
+    lock_note,
+    outdated_rules,
+    uses_conda,
+)
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
@@ -37,6 +54,10 @@ UNLISTED_FOLDERS: Final = (
 )
 OUTDATED: Final = "some conda files are newer than the outputs: to make these again, pass --forcerun {rules}"
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
+ACTIVATED: Final = (
+    "a machine lacks {names}, so rules that miss a program run again with the conda packages of {prefix}, "
+    "but without those from pip. Pass --noria-conda {prefix} to give them to all rules from the start"
+)
 NOT_RETURNED: Final = (
     "{rule} has written or removed {names}, which does not return: add it to the rule's output if you or "
     "a local rule need it"
@@ -56,6 +77,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         for name in workflow.spawned_job_args_factory.get_storage_provider_envvars():
             # Only this machine reaches a storage.
             self._secrets.pop(name)
+        try:
+            self._common = common_environment(workflow.executor_settings.conda)
+        except RuleRefused as error:
+            raise WorkflowError(f"Noria cannot start: {error}") from None
+        self._activated: dict[str, Path] = {}
+        """The activated environment's pin file for each rule that has missed one of its programs."""
         self._lost = LostFiles()
         declared = {*self._secrets, *locale_variables()}
         self._planner = CallPlanner(self.dag, declared, _listed(workflow.executor_settings.files), self._lost)
@@ -70,7 +97,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""
-        native = self._opened()
+        self._opened()
         info = SubmittedJobInfo(job)
         self.report_job_submission(info)
         try:
@@ -79,13 +106,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             job.register()
             call = self._planner.plan(job)
             self._announce(job.name, call.guessed)
-            future = native.options(**call.options).submit(run_job, call.order, call.moved)
+            self._submit(info, call.within(self._common or self._activated.get(job.name)))
         except Exception as error:
             self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
             return
         if names := sorted(self._planner.unlisted):
             self._warn_once("", UNLISTED_FOLDERS.format(names=some(names)))
-        future.add_done_callback(lambda _: self._report_later(info, future))
 
     def shutdown(self) -> None:
         """Close the job. Snakemake has waited for all that it wants."""
@@ -115,29 +141,58 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             warnings.filterwarnings("ignore", category=FileNotWritten)
         return self._native
 
-    def _report_later(self, info: SubmittedJobInfo, future: NativeFuture[Any]) -> None:
+    def _submit(self, info: SubmittedJobInfo, call: JobCall) -> None:
+        future = self._opened().options(**call.options).submit(run_job, call.order, call.moved)
+        if (file := call.options["conda"]) and str(file) not in self._warned:
+            is_local = self.workflow.executor_settings.local
+            if note := lock_note(file, has_gpus=bool(call.options["gpus"]), is_local=is_local):
+                self._warn_once(str(file), note)
+        future.add_done_callback(lambda _: self._report_later(info, call, future))
+
+    def _repeat_activated(self, info: SubmittedJobInfo, call: JobCall, error: BaseException) -> bool:
+        """Start a job again if the activated environment has a program that it lacked. Return whether so."""
+        programs = lacked_programs(error)
+        if call.order["has_conda"] or (prefix := activated_with(programs)) is None:
+            return False
+        self._warn_once(str(prefix), ACTIVATED.format(names=some(programs), prefix=prefix))
+        try:
+            if info.job.name not in self._activated:
+                self._activated[info.job.name] = pin_file_of(prefix)
+            self._submit(info, call.within(self._activated[info.job.name]))
+        except Exception as refusal:
+            self.logger.error(printable(f"Noria cannot use the activated environment: {reason_of(refusal)}"))
+            return False
+        return True
+
+    def _report_later(self, info: SubmittedJobInfo, call: JobCall, future: NativeFuture[Any]) -> None:
         # The reporter refuses work after `cancel`.
         with suppress(RuntimeError):
             if not self._is_cancelled:
-                self._reporter.submit(self._report, info, future)
+                self._reporter.submit(self._report, info, call, future)
 
-    def _report(self, info: SubmittedJobInfo, future: NativeFuture[Any]) -> None:
+    def _report(self, info: SubmittedJobInfo, call: JobCall, future: NativeFuture[Any]) -> None:
         """Tell the scheduler of a call's end. It waits for ever otherwise, so no error may escape."""
         try:
-            self._finish(info, future)
+            self._finish(info, call, future)
         except Exception as error:
             self.workflow.scheduler.executor_error_callback(
                 WorkflowError(f"Noria cannot finish {info.job.name}: {reason_of(error)}")
             )
 
-    def _finish(self, info: SubmittedJobInfo, future: NativeFuture[Any]) -> None:
+    def _finish(self, info: SubmittedJobInfo, call: JobCall, future: NativeFuture[Any]) -> None:
         members = members_of(info.job)
         error = future.exception()
+        if error is not None and self._repeat_activated(info, call, error):
+            if future.kept:
+                shutil.rmtree(future.kept, ignore_errors=True)
+            return
+        lines: list[str] = []
         with suppress(Error, RuntimeError, OSError):
             lines = printable(future.log).splitlines()
             sys.stderr.writelines(f"{line}\n" for line in lines if line and not line.startswith(LOST))
         if error is not None:
             ends = place_logs(members, future.kept) if future.kept else []
+            ends += hints_for([*lines, *ends])
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
         measures, undeclared = msgspec.convert(future.result(), JobReport)

@@ -32,7 +32,10 @@ NOT_FOUND: Final = ".snakemake/noria/not-found"
 HANDLER_VARIABLE: Final = "BASH_FUNC_command_not_found_handle%%"
 HANDLER: Final = '() {{ echo "$1: command not found" >&2; echo "$1" >> {path}; return 127; }}'
 """Bash goes on after a missing program in ``<(...)``, ``$(...)`` or a condition, so each one is noted."""
-LACKED: Final = "it starts {names}, which its machine lacks: add that to the rule's conda environment"
+LACKED: Final = (
+    "it starts {names}, which its machine lacks: add that to the rule's conda: file and pass --sdm conda, or "
+    "give all rules an environment with --noria-conda FILE. For a program from pip, use --noria-packages"
+)
 USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "
     "--noria-files. If another rule writes it, add it to that rule's output too"

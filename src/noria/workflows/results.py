@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,6 +12,8 @@ from snakemake.benchmark import BenchmarkRecord, write_benchmark_records
 from snakemake.io import is_flagged
 
 from noria.client.errors import MemoryLimitReached, OutOfFuel
+from noria.market.requester.errors import BudgetSpent, NotFunded
+from noria.workflows.guest import LACKED
 from noria.workflows.orders import Measure
 from noria.workflows.steps import product_name
 
@@ -20,6 +23,11 @@ ADVICE: Final[dict[type, str]] = {
     OutOfFuel: "it reached its time limit: raise the rule's resource runtime, which is 60 minutes by default",
     MemoryLimitReached: "it ran out of memory: raise the rule's resource mem_mb",
 }
+BUDGET: Final = "Set the run's budget with an option such as --noria-budget '500 NOR'"
+NO_MODULE: Final = (
+    "A Python module is missing: install it beside Snakemake and name it in --noria-packages, or add it to "
+    "the conda environment if the rule has one"
+)
 
 
 async def clear_products(jobs: Sequence[Any]) -> None:
@@ -73,4 +81,18 @@ def _last_lines(path: Path) -> list[str]:
 
 def reason_of(error: BaseException) -> str:
     """Say why a job has failed, in a rule's terms."""
+    if isinstance(error, NotFunded | BudgetSpent):
+        return f"{str(error).removesuffix('.')}. {BUDGET}"
     return ADVICE.get(type(error)) or str(error).removeprefix("run_job failed: ") or type(error).__name__
+
+
+def lacked_programs(error: BaseException) -> list[str]:
+    """Return the programs for whose lack a job has failed."""
+    start, end = LACKED.split("{names}")
+    names, found, _ = reason_of(error).partition(end)
+    return re.findall(r"'([\w.+-]+)'", names) if found and names.startswith(start) else []
+
+
+def hints_for(printed: Sequence[str]) -> list[str]:
+    """Return the remedies for what a failed job has printed."""
+    return [NO_MODULE] if any("No module named" in text for text in printed) else []

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import locale
 import os
 import re
@@ -14,13 +13,16 @@ from snakemake.deployment.conda import CondaEnvFileSpec
 from snakemake.sourcecache import LocalSourceFile
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
+from noria.native.client.conda.option import CondaLocks, lock_path
+from noria.native.client.conda.recipes import EXPLICIT
+from noria.native.client.conda.solving import SolveTarget
 from noria.native.client.installed import providers
-from noria.primitives.disk.files import write_atomically
+from noria.workflows.activated import lasting_copy, pin_file_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import read_code
-from noria.workflows.listing import STATE
+from noria.workflows.inputs import normal_name, read_code, words_of
 
 IMPORT: Final = re.compile(r"^\s*(?:from\s+(\w+)|import\s+([\w., ]+))", re.MULTILINE)
+MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+(\w+)")
 YAML_SUFFIXES: Final = [".yaml", ".yml"]
 PIN_SUFFIX: Final = ".linux-64.pin.txt"
 
@@ -45,12 +47,32 @@ def environment_file(job: Any) -> Path | None:
     if isinstance(file, LocalSourceFile):
         return Path(file.get_path_or_uri(secret_free=True))
     # A lock lies beside its file, so that of a wrapper or a module from a server needs a lasting copy.
-    content = Path(cache.get_path(file)).read_bytes()
-    copy = STATE / "environments" / f"{hashlib.sha256(content).hexdigest()[:16]}-{file.get_filename()}"
-    if not copy.exists():
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(copy, content, sync="nothing")
-    return copy
+    return lasting_copy(file.get_filename(), Path(cache.get_path(file)).read_bytes())
+
+
+def common_environment(setting: str | None) -> Path | None:
+    """Return the file for rules without an environment. The setting is a file, or an environment's folder."""
+    if not setting:
+        return None
+    path = Path(setting).expanduser()
+    if not path.exists():
+        raise RuleRefused(f"--noria-conda names {setting!r}, which does not exist: name an environment.yml")
+    if path.is_dir():
+        return pin_file_of(path)
+    pins = path.with_suffix(PIN_SUFFIX)
+    return pins if pins.exists() else path
+
+
+def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
+    """Say which lock decides the versions of a file that leaves them open; otherwise nothing."""
+    lock = lock_path(file, SolveTarget(CondaLocks(is_local=is_local).subdir, has_gpus))
+    if not lock.exists() or EXPLICIT in read_code(file):
+        return ""
+    return (
+        f"jobs get the versions in {normal_name(lock)}, and conda may choose others. To use exactly those of "
+        "an existing environment, run `conda list --explicit --sha256 -p FOLDER > "
+        f"{normal_name(file.with_suffix(PIN_SUFFIX))}`"
+    )
 
 
 def outdated_rules(dag: Any) -> list[str]:
@@ -74,9 +96,13 @@ def imported_packages(workflow: Any) -> list[str]:
     names: set[str] = set()
     pending: list[Path] = []
     for rule in workflow.rules:
-        if workflow.is_local(rule) or rule.shellcmd:
+        if workflow.is_local(rule):
             continue
-        if rule.wrapper or str(rule.script).endswith(".py"):
+        if rule.shellcmd:
+            if not workflow.executor_settings.conda and not (uses_conda(workflow) and rule.conda_env):
+                names.update(MAIN_MODULE.findall(rule.shellcmd))
+                pending += _started_scripts(rule, workflow.dag)
+        elif rule.wrapper or str(rule.script).endswith(".py"):
             names.add("snakemake")
             if rule.script and not (uses_conda(workflow) and rule.conda_env):
                 pending.append(Path(rule.basedir.join(str(rule.script)).get_path_or_uri(secret_free=True)))
@@ -92,6 +118,25 @@ def imported_packages(workflow: Any) -> list[str]:
             names |= imported
             pending += filter(Path.is_file, (path.with_name(f"{name}.py") for name in imported))
     return sorted(name for name in names - {"noria"} if providers(name))
+
+
+def _started_scripts(rule: Any, dag: Any) -> list[Path]:
+    """Return the Python files that a shell rule may start. None is a rule's product, which a miner writes."""
+    values = [*words_of(rule.shellcmd), *rule.input, *rule.params]
+    values += [file for job in dag.jobs if job.rule is rule for file in job.input]
+    words = {
+        word
+        for value in values
+        if isinstance(value, str | Path)
+        for word in (str(value), *str(value).split())
+    }
+    names = {normal_name(word) for word in words if word.endswith(".py")}
+    if "python" not in rule.shellcmd:
+        names = {name for name in names if os.access(name, os.X_OK)}
+    if names:
+        products = {normal_name(file) for job in dag.jobs for file in job.products()}
+        names = {name for name in names if products.isdisjoint(map(str, (name, *Path(name).parents)))}
+    return list(map(Path, filter(os.path.isfile, names)))
 
 
 def _imports(source: str) -> set[str]:

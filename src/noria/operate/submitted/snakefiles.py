@@ -34,13 +34,15 @@ def imports_as_python(snakefiles: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def rule_environments(words: Sequence[str], code: Mapping[str, bytes]) -> list[str]:
-    """Return the environment files that a command's rules name literally, or their pin files."""
-    if not any(word.endswith("conda") and word != "--conda" for word in words):
-        return []
+    """Return the environment files that a command or its rules name literally, or their pin files."""
+    common = re.findall(r"\0--noria-conda[\0=]([^\0]+)", "\0".join(words))
+    has_own = any(word.endswith("conda") and word not in ("--conda", "--noria-conda") for word in words)
     paths = {
         posixpath.normpath(posixpath.join(posixpath.dirname(path), name.decode(errors="replace")))
         for path, text in snakefiles_of(words, code).items()
         for name in ENVIRONMENT.findall(text)
+        if has_own
     }
+    paths.update(map(posixpath.normpath, common))
     pins = {path: posixpath.splitext(path)[0] + PIN_SUFFIX for path in paths & code.keys()}
     return sorted(pin if pin in code else path for path, pin in pins.items())
