@@ -22,6 +22,12 @@ ENTRIES_MAX: Final = 4000
 """A jail needs about 0.1 ms and one watch of inotify for each."""
 SKIPPED: Final = (".snakemake", "__pycache__")
 ENVIRONMENT_MARKS: Final = frozenset({"pyvenv.cfg", "conda-meta"})
+STATE_MARKS: Final = (
+    ("network.json", "chain.json", "node-1.toml"),
+    ("miner.key.json", "node.toml"),
+    ("chain.json", "store/"),
+)
+"""What the folders of a local network, of a miner or a group's member, and of a node contain."""
 LOST_MAX: Final = 100_000
 SIZE_MAX: Final = 1 << 40
 
@@ -74,9 +80,13 @@ def _entries(folder: str, room: int) -> list[tuple[str, os.stat_result]] | None:
     for entry in found:
         # Another job's temporary output may vanish meanwhile.
         with suppress(OSError):
-            if entry.name not in SKIPPED:
+            if entry.name not in SKIPPED and not (entry.is_dir() and _is_own_state(entry.path)):
                 entries.append((entry.path.removeprefix("./"), entry.stat()))
     return entries
+
+
+def _is_own_state(folder: str) -> bool:
+    return any(all(os.path.lexists(f"{folder}/{name}") for name in marks) for marks in STATE_MARKS)
 
 
 class LostFiles:
