@@ -14,6 +14,8 @@ The rows share a local network of two miners with one core each. They need bubbl
   environment has 90 generated packages of 100 small files, and its channel is on loopback.
 - `rules`: Snakemake runs 100 rules that sleep for a second, on the miners or with `--cores 2`. A first rule
   opens the job. The clock runs between two local rules, of which one follows that rule, and one all others.
+  Both sides have the normal priority, since a miner's default lets any other program delay its calls. Both
+  use the greedy scheduler, since the default one would run a solver whenever a local core becomes free.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ UPLOAD_BYTES_MAX: Final = 1_000
 PACKAGES: Final = 90
 LATER_SECONDS_MAX: Final = 2.0
 RULES_RATIO_MAX: Final = 1.3
+SCHEDULER: Final = ("--scheduler", "greedy")
 
 FIRST_CALL: Final = """
 import sys
@@ -202,7 +205,7 @@ def rules_seconds(run: Run, rules: int, *options: str) -> float:
         folder = Path(name)
         (folder / "Snakefile").write_text(SNAKEFILE)
         done = subprocess.run(
-            [sys.executable, "-m", "snakemake", *options, "--config", f"rules={rules}"],
+            [sys.executable, "-m", "snakemake", *SCHEDULER, *options, "--config", f"rules={rules}"],
             cwd=folder,
             env=run.variables,
             capture_output=True,
@@ -257,6 +260,7 @@ def main() -> None:
         home = stack.enter_context(tempfile.TemporaryDirectory())
         channel = stack.enter_context(Channel(Path(home, "channels")))
         os.environ.update(XDG_DATA_HOME=home, XDG_STATE_HOME=home, NORIA_CONDA_CHANNELS=channel.option)
+        os.environ["NORIA_NICENESS"] = "0"
         stack.enter_context(chdir(stack.enter_context(tempfile.TemporaryDirectory())))
         # A miner without py-rattler cannot offer a channel, but can serve the first row.
         consent = ("--native-conda", channel.option) if "conda" in options.only and has_rattler() else ()
