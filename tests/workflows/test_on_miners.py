@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from noria.operate.submitted.snakefiles import imports_as_python, rule_environments, snakefiles_of
-from tests.cli.job.script_group import HOSTING, Laptop
+from tests.cli.job.script_group import HOSTING, Laptop, await_log, script_logs
 from tests.cli.network.computers import Computers
 from tests.cli.network.computers import computer as computer
 from tests.native.conda.channel import Channel
@@ -57,6 +57,17 @@ def test_rules_run_on_a_miner_and_a_failed_ones_log_returns(laptop: Laptop):
     assert "fails failed on Noria: its command exited with status 1" in done.stdout, done.stdout
     assert Path("joined.txt").read_text() == JOINED
     assert Path("fails.log").read_text() == "the reason\n"
+
+
+@pytest.mark.soak
+def test_a_submitted_workflow_runs_and_its_results_are_collected(laptop: Laptop):
+    job = laptop.submit("snakemake", "joined", *ON_MINERS)
+    await_log(laptop.host, "the script has ended")
+    assert "exit code 0" in (log := script_logs(laptop.host)), log
+    assert not Path("joined.txt").exists()
+    laptop.output("collect", job, "--wait")
+    assert Path("joined.txt").read_text() == JOINED
+    assert not Path("out/a.txt").exists()
 
 
 def test_a_submitted_workflows_environments_and_imports_are_found():
