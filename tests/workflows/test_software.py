@@ -14,6 +14,9 @@ from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
 
 PYTHON = """
+    from noria.workflows.software import imported_packages
+    onstart:
+        print("miners get", imported_packages(workflow))
     rule imports:
         input: script="count.py"
         output: "imports"
@@ -39,6 +42,8 @@ def test_a_shell_rules_script_gets_its_imports_and_a_missing_module_names_the_op
     done = snakemake(folder, "imports", "hides", *IN_JAIL, "--keep-going")
     assert (folder / "imports").exists(), done.stdout
     assert (folder / "imports").read_text() == "iniconfig\n"
+    # This machine's jail sees all installed packages, but a miner's only these.
+    assert "miners get ['iniconfig']" in done.stdout
     assert "name it in --noria-packages" in done.stdout
 
 
