@@ -25,6 +25,12 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     conda: str | None = _text("The environment's file or folder for rules without their own.", "PATH")
     packages: str | None = _text("Installed Python packages that jobs get beside the imported.", "NAME,...")
 
+    def __post_init__(self) -> None:
+        """Prepare Snakemake, which makes these settings only if the user has chosen this executor."""
+        from noria.workflows.reruns import count_environments
+
+        count_environments()
+
 
 common_settings = CommonSettings(
     non_local_exec=True,

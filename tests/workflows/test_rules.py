@@ -216,8 +216,31 @@ def test_conda_files_and_their_pins_apply_without_a_conda_program(tmp_path):
     texts = [(folder / name).read_text() for name in ("pinned", "solved", "scripted", "wrapped")]
     assert texts == ["tool 1.0\n", *["tool 2.0\n"] * 3]
 
-    (folder / "envs/solved.yaml").write_text(environment.replace("tool", "tool=1"))
-    assert "pass --forcerun scripted solved\n" in snakemake(folder, *IN_JAIL, "--sdm", "conda").stdout
+
+@pytest.mark.soak
+def test_only_a_changed_conda_file_or_pin_reruns_its_rules(tmp_path):
+    environment = "channels: [tiny]\ndependencies: [tool]\n"
+    words = "solved", "pinned", *IN_JAIL, "--sdm", "conda"
+    with Channel(tmp_path) as channel:
+        old = channel.add("tool", "1.0").removeprefix("tiny")
+        channel.add("tool", "2.0")
+        files = dict.fromkeys(["envs/solved.yaml", "envs/pinned.yaml"], environment)
+        folder = project_with(tmp_path, WITH_CONDA, files)
+
+        def printed(*more: str) -> str:
+            done = snakemake(folder, *words, *more, NORIA_CONDA_CHANNELS=channel.option)
+            assert done.returncode == 0, done.stdout
+            return done.stdout
+
+        printed()
+        assert (folder / "solved").read_text() == "tool 2.0\n"
+        (folder / "envs/solved.yaml").touch()
+        assert "Nothing to be done" in printed()
+        (folder / "envs/solved.yaml").write_text(environment.replace("tool", "tool=1"))
+        assert "rule solved:" in printed("--dry-run")
+        (folder / "envs/pinned.linux-64.pin.txt").write_text(f"@EXPLICIT\n{channel.url}{old}\n")
+        printed()
+    assert [(folder / name).read_text() for name in ("solved", "pinned")] == ["tool 1.0\n"] * 2
 
 
 SLOW = """

@@ -16,6 +16,7 @@ from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
 from noria.workflows.listing import LostFiles, is_inside, list_project
 from noria.workflows.orders import UNLISTED, JobOrder, Listed
+from noria.workflows.reruns import environment_hash
 from noria.workflows.software import collation, environment_file
 from noria.workflows.steps import output_name, plan_step, product_name
 from noria.workflows.variables import refuse_read, refuse_set
@@ -85,6 +86,9 @@ class CallPlanner:
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
         environment = environments.pop()
+        for one in members:
+            # The record of the outputs must not show an edit that is made while the job runs.
+            environment_hash(one)
         products = {name for each in planned.values() for name in each.step["products"]}
         cached = {name for each in planned.values() for name in each.cached}
         inputs = {normal_name(file) for one in members for file in one.input} - products - cached
