@@ -18,6 +18,7 @@ from snakemake_interface_executor_plugins.settings import SharedFSUsage
 from noria.client.files.errors import FileNotSent, FileNotWritten
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.future import NativeFuture
+from noria.native.client.job.installations import lines_to
 from noria.native.jail.worker import LOST
 from noria.primitives.errors import Error
 from noria.work.results.decode import printable
@@ -133,7 +134,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def _opened(self) -> NativeExecutor:
         if self._native is None:
             try:
-                self._native = _open(self.workflow, self._secrets)
+                with lines_to(lambda line: self.logger.info(f"noria: {line}")):
+                    self._native = _open(self.workflow, self._secrets)
             except (Error, OSError, ValueError) as error:
                 raise WorkflowError(f"Noria cannot start: {error}") from None
             # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
