@@ -41,7 +41,6 @@ from noria.workflows.software import (
     imported_packages,
     locale_variables,
     lock_note,
-    outdated_rules,
     uses_conda,
 )
 
@@ -53,7 +52,6 @@ UNLISTED_FOLDERS: Final = (
     "jobs do not see all that lies in {names}, because the project has so many files. A rule that looks "
     "there for an undeclared file may miss it: declare such files"
 )
-OUTDATED: Final = "some conda files are newer than the outputs: to make these again, pass --forcerun {rules}"
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 ACTIVATED: Final = (
     "a machine lacks {names}, so rules that miss a program run again with the conda packages of {prefix}, "
@@ -93,8 +91,6 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._is_cancelled = False
         self._warned: set[str] = set()
         self._guessed: set[str] = set()
-        if rules := outdated_rules(self.dag):
-            logger.warning(f"noria: {OUTDATED.format(rules=' '.join(rules))}")
 
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""

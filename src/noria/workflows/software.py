@@ -5,7 +5,6 @@ from __future__ import annotations
 import locale
 import os
 import re
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -73,22 +72,6 @@ def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
         "an existing environment, run `conda list --explicit --sha256 -p FOLDER > "
         f"{normal_name(file.with_suffix(PIN_SUFFIX))}`"
     )
-
-
-def outdated_rules(dag: Any) -> list[str]:
-    """Return the rules that keep an output which is older than their environment's file.
-
-    Without a shared disk, Snakemake does not notice such a change.
-    """
-    rules = set()
-    for job in dag.jobs if uses_conda(dag.workflow) else ():
-        if job.output and not dag.needrun(job):
-            # A file may be missing, and a rule that does not run needs no refusal.
-            with suppress(OSError, RuleRefused):
-                file = environment_file(job)
-                if file and file.stat().st_mtime > Path(job.output[0]).lstat().st_mtime:
-                    rules.add(job.rule.name)
-    return sorted(rules)
 
 
 def imported_packages(workflow: Any) -> list[str]:
