@@ -149,12 +149,12 @@ class Rows:
         return read_rounds(self._size(300, 5), self._rounds)
 
     def data(self) -> Rounds:
-        from benchmarks.networks.transfers import ROWS, OnDask, OnNoria
+        from benchmarks.networks.transfers import OnDask, OnNoria, arguments, seconds_of
 
         def seconds(side: OnNoria | OnDask) -> float:
             # The small arguments come first, so that the miners have installed NumPy.
-            ROWS["arguments"].time(side, 1)
-            return ROWS["arguments"].time(side, self._size(10, 1))[0]
+            seconds_of(arguments, side, 1)
+            return seconds_of(arguments, side, self._size(10, 1))
 
         with (
             local_client(CORES) as dask,

@@ -181,19 +181,35 @@ def summary(values: Sequence[float], unit: str) -> str:
 def table_row(name: str, record: Mapping[str, Any] | None) -> str:
     figure = FIGURES[name]
     if record is None:
-        return f"| {figure.title} | Not measured | {figure.peer} | {figure.exceptions} | |"
+        return f"| {figure.title} | Not measured | {figure.peer} | {figure.exceptions} | | |"
     ours = summary(record["noria"], figure.unit)
     theirs = f"{figure.peer}: {summary(record['peer'], figure.unit)}"
     if "second_peer" in record:
         theirs += f"; {figure.second_peer}: {summary(record['second_peer'], figure.unit)}"
-    return f"| {figure.title} | {ours} | {theirs} | {figure.exceptions} | `{record['commit']}` |"
+    _, python = hardware_and_python(record)
+    return f"| {figure.title} | {ours} | {theirs} | {figure.exceptions} | {python} | `{record['commit']}` |"
+
+
+def hardware_and_python(record: Mapping[str, Any]) -> tuple[str, str]:
+    hardware, python = record["machine"].split(", Python ")
+    return hardware, python
+
+
+def cost_of_large_arguments(record: Mapping[str, Any]) -> str:
+    ours, plain, tls = (statistics.median(record[side]) for side in ("noria", "peer", "second_peer"))
+    return (
+        f"Large arguments take {ours / plain:.1f} times as long as with Dask, and {ours / tls:.1f} times "
+        "with its TLS. That is a cost of the design, which\nencrypts, hashes and stores them, so they have "
+        "no target."
+    )
 
 
 def table(records: Mapping[str, Any]) -> str:
-    lines = ["| Measurement | Noria | Peer | Exceptions | Commit |", "|---|---|---|---|---|"]
+    lines = ["| Measurement | Noria | Peer | Exceptions | Python | Commit |", "|---|---|---|---|---|---|"]
     lines += [table_row(name, records.get(name)) for name in FIGURES]
-    runs = {(each["date"], each["commit"], each["machine"]) for each in records.values()}
+    runs = {(each["date"], each["commit"], hardware_and_python(each)[0]) for each in records.values()}
     lines += [f"\n`{code}` was measured on {date}: {hardware}." for date, code, hardware in sorted(runs)]
+    lines += ["", cost_of_large_arguments(records["data"])]
     return "\n".join(lines) + "\n"
 
 

@@ -15,7 +15,16 @@ from tests.documents import CODE_SPAN, REPOSITORY, read, table_rows
 
 GROUPS = ("compute", "chain", "networks")
 FIGURE = re.compile(r"\d+(?:[.,]\d+)+")
-RECORD = {"commit": "abc", "date": "2027-01-01", "machine": "a PC", "noria": [9, 1, 2], "peer": [1500]}
+MACHINE = "a PC, Python 3.99"
+RECORD = {"commit": "abc", "date": "2027-01-01", "machine": MACHINE, "noria": [9, 1, 2], "peer": [1500]}
+SHORT_CALLS = {
+    "500 native submits": "500 native submits",
+    "200 native calls with a file": "200 native calls with one small file each",
+    "200 verified calls with a file": "200 verified calls with one small file each",
+    "A function's first scientific map of 5,000 calls": "a function's first scientific map of 5,000",
+    "A later one": "a scientific map of 5,000",
+}
+"""The index's cases, and how their recorded rows begin."""
 
 
 def programs(group: str) -> list[Path]:
@@ -59,6 +68,23 @@ def test_the_index_and_the_readme_show_the_recorded_rounds() -> None:
     assert figures.readme_table(records) in read(figures.README)
 
 
+@pytest.mark.parametrize("case", SHORT_CALLS)
+def test_the_index_shows_the_recorded_short_calls(case: str) -> None:
+    recorded = read(report.RESULTS / "short_calls.txt")
+    [ratio] = re.findall(rf"(?m)^{SHORT_CALLS[case]}.*, one replica .* ms +([\d.]+ ×)", recorded)
+    [python] = re.findall(r"Python ([\d.]+)", recorded)
+    [(_, result, _, shown_python)] = [row for row in table_rows(read(figures.INDEX)) if row[0] == case]
+    assert (result, shown_python) == (ratio, python)
+
+
+def test_rows_of_one_commit_name_their_pythons_and_share_a_footnote() -> None:
+    other = RECORD | {"machine": "a PC, Python 3.98", "second_peer": [4]}
+    text = figures.table({"call": RECORD, "data": other})
+    assert [row[-2] for row in table_rows(text) if row[-1] == "`abc`"] == ["3.99", "3.98"]
+    assert text.count("was measured on") == 1
+    assert "0.5 times with its TLS" in text
+
+
 def test_a_row_shows_both_peers() -> None:
     row = figures.table_row("data", RECORD | {"second_peer": [3, 5, 4]})
     assert "| Dask without encryption: 1,500 s; Dask with TLS: 4.00 s (3.00–5.00) |" in row
@@ -87,7 +113,7 @@ def test_a_failed_row_keeps_its_result_and_stops_no_other(index: Path) -> None:
     before = table_rows(read(index))
     with pytest.raises(SystemExit, match=r"--only start$"):
         figures.measure_all(["start", "call"], is_quick=False)
-    [(_, ours, theirs, _, commit)] = [row for row in table_rows(read(index)) if row not in before]
+    [(_, ours, theirs, _, _, commit)] = [row for row in table_rows(read(index)) if row not in before]
     assert (ours, theirs, commit) == ("2.00 ms (1.00–9.00)", "Dask: 1,500 ms", "`abc`")
     assert "| 2.00 ms | Dask: 1,500 ms |" in read(figures.README)
 

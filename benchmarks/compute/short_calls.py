@@ -224,8 +224,8 @@ def measure_map(run: Run) -> list[Row]:
 
 def measure_science(run: Run) -> list[Row]:
     open_job = partial(sandbox_job, runtime="python-science")
-    contest = Contest("a scientific map of {:,} trivial calls", trivial_map, 5000, 15, open_job)
-    first = Contest("a function's first scientific map of {:,} trivial calls", first_map, 5000, 15, open_job)
+    contest = Contest("a scientific map of {:,} trivial calls", trivial_map, 5000, 6, open_job)
+    first = Contest("a function's first scientific map of {:,} trivial calls", first_map, 5000, 8, open_job)
     size = run.size(contest.size)
     rows = []
     for job, replicas in contest.warm_jobs(run):
@@ -242,8 +242,8 @@ ROWS: Final[dict[str, Callable[[Run], list[Row]]]] = {
     "generations": measure_generations,
     "map": measure_map,
     "science": measure_science,
-    "submits": Contest("{:,} native submits", submits, 500, 1.5),
-    "files": Contest("{:,} native calls with one small file each", file_each, 200, 2),
+    "submits": Contest("{:,} native submits", submits, 500, 0.9),
+    "files": Contest("{:,} native calls with one small file each", file_each, 200, 1.5),
     "sandbox-files": Contest("{:,} verified calls with one small file each", file_each, 200, 4, sandbox_job),
 }
 """The first has a network and a cluster of its own, which end before the shared ones start."""

@@ -16,7 +16,7 @@ has two workers with one thread each, and no encryption.
   its epoch.
 - `file`: A native call gets a file of random bytes. The clock includes the hashing and the miner's copy for
   the jail. That of `scp` includes the login.
-- `arguments`, `shared`: The arrays hold random floats. Dask scatters them directly to its workers.
+- `shared`: The array holds random floats. Dask scatters it directly to its workers.
 - `results`: Each call returns an array of consecutive floats.
 - `folder`, `sandbox-folder`: One call reads files of 4 KiB. Dask has no files, so its client reads them and
   sends their bytes.
@@ -178,6 +178,7 @@ class OnDask:
 
 
 def arguments(side: OnNoria | OnDask, megabytes: int) -> Work:
+    """A case of the main results, which `benchmarks.figure_rounds` times."""
     arrays = [random_array(megabytes * MB) for _ in range(CALLS)]
     return lambda: side.map(pick, side.send(arrays)), list(map(pick, arrays))
 
@@ -247,12 +248,16 @@ class Contest:
         return f"{self.title.format(size)}, {'one replica' if replicas == 1 else 'two replicas'}"
 
     def time(self, side: OnNoria | OnDask, size: int) -> Timed:
-        work, right = self.prepare(side, size)
-        begin = time.perf_counter()
-        result = work()
-        seconds = time.perf_counter() - begin
-        assert result == right, f"{type(side).__name__} gave a wrong result"
-        return seconds, None
+        return seconds_of(self.prepare, side, size), None
+
+
+def seconds_of(prepare: Callable[[Any, int], Work], side: OnNoria | OnDask, size: int) -> float:
+    work, right = prepare(side, size)
+    begin = time.perf_counter()
+    result = work()
+    seconds = time.perf_counter() - begin
+    assert result == right, f"{type(side).__name__} gave a wrong result"
+    return seconds
 
 
 # ---------------------------------------------------------------- a large file
@@ -384,7 +389,6 @@ ROWS: Final[dict[str, Callable[[Run], list[Row]]]] = {
     "result-memory": partial(measure_memory, "result"),
     "chain": measure_chain,
     "file": measure_file,
-    "arguments": Contest("16 native arguments of {} MB", arguments, 10, 6),
     "results": Contest("16 native results of {} MB", results, 10, 6),
     "shared": Contest("16 native calls that share {} MB", shared, 20, 5),
     "folder": Contest("a folder of {:,} small files, native", small_files, 1000, 8),
