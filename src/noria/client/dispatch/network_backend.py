@@ -33,6 +33,7 @@ from noria.work.functions import STANDARD, Arguments
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:
+    from noria.client.dispatch.submissions import Submissions
     from noria.client.resume.tier import ResumeTier
 
 REPEATED: Final = (
@@ -41,6 +42,10 @@ REPEATED: Final = (
 )
 LOT_CALLS_MAX: Final = 256
 """Under the lot, a longer map measures its calls anew, because a chunk can never move to other miners."""
+SAMPLED_CALLS_MIN: Final = 257
+"""A shorter list would save too few units for the round trip of a sample."""
+SAMPLE_SECONDS: Final = 0.25
+"""How long a map waits for a unit of its sample, before it occupies the other workers."""
 
 
 class NetworkBackend:
@@ -154,11 +159,21 @@ class NetworkBackend:
             # A miner gets only two units for each worker at first, so further chunks would cost round trips.
             chunks_per_worker=1,
             splits_evenly=not thread.is_lot,
+            # The lot and a resumed run need units that no timer has shaped.
+            samples=len(items) >= SAMPLED_CALLS_MIN and not thread.is_lot and self.calls.run is None,
         )
+        if self.fuel_limit:
+            # The first calls run alone, where an endless one pays the user's limit only once.
+            sizer.is_waiting = False
+        self._limit_wait(sizer)
         sizer.fuel_limit = self.fuel_limit or sizer.fuel_limit
         # Earlier maps tell the time of a call, but only a first unit tells the size of these items.
         sizer.is_single = bool(items) and not are_small(items)
         return sizer
+
+    def _limit_wait(self, sizer: ChunkSizer) -> None:
+        if sizer.is_waiting:
+            self._job.thread.later(SAMPLE_SECONDS, partial(_end_wait, sizer, self.calls))
 
     def start_archive(
         self, name: str, archive: bytes, conclude: Callable[[Outcome], Any], shared: bytes, label: str
@@ -217,14 +232,22 @@ class NetworkBackend:
         if (settled := unit.settled) is None:
             return
         slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
-        # Only the miner vouches for its time. Under the lot, smaller chunks mean more units and so more
-        # miners, which would let colluders influence who runs the calls. Only the fuel counts there.
-        sizer.note(calls, settled.fuel, 0 if self._job.thread.is_lot else slowest, len(settled.output))
+        # A failure is no sample. It would start full chunks just before its error ends the map.
+        if not (sizer.is_sampling and (unit.exception() is not None or _has_raised(unit))):
+            # Only the miner vouches for its time. Under the lot, smaller chunks mean more units and so more
+            # miners, which would let colluders influence who runs the calls. Only the fuel counts there.
+            sizer.note(calls, settled.fuel, 0 if self._job.thread.is_lot else slowest, len(settled.output))
+            self._limit_wait(sizer)
         sizer.fuel_limit = settled.fuel_limit
         if settled.fuel > sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
             # A filter may turn the warning into an error, which would leave the chunk unfinished for ever.
             with suppress(Warning):
                 warn_of_job(REPEATED.format(name), CallRetried)
+
+
+def _end_wait(sizer: ChunkSizer, calls: Submissions) -> None:
+    sizer.is_waiting = False
+    calls.refill_maps()
 
 
 def _has_raised(unit: AnyNetworkFuture) -> bool:

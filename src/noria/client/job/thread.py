@@ -470,6 +470,11 @@ class JobThread:
         """The job's row in the journal."""
         return None if self._runner is None else self._runner.row
 
+    def later(self, seconds: float, call: Callable[[], None]) -> None:
+        """Make a call in the thread of the results after this time, unless the job has ended."""
+        threads = self._threads
+        threads.soon(lambda: threads.loop.call_later(seconds, threads.deliver, call))
+
     def map_window(self, usual: int) -> int:
         """Return how many units a map keeps in flight: the `usual` number, or enough for large miners."""
         return max(usual, min(MAP_UNITS_PER_WORKER * self._workers_to_fill(), MAP_UNITS_MAX))

@@ -12,6 +12,8 @@ from noria.client.maps.call_costs import CallCosts
 
 TARGET_SECONDS: Final = 0.075
 """Target duration of a unit: long compared with its overhead, but too short for a user to notice."""
+WHOLE_SECONDS: Final = 0.3
+"""A worker's share of a list may stay in one chunk up to this time, of which a further unit adds little."""
 SECONDS_PER_WORKER: Final = 0.005
 """Units last this long for each worker. Then 200 end in a second, and take a fifth of the client's time."""
 GROWN_SECONDS_MAX: Final = 5.0
@@ -38,6 +40,8 @@ CHUNK_MAX: Final = 4096
 WINDOW_UNKNOWN: Final = 8
 WINDOW: Final = 256
 """The number of queued or running units of a map: before the first measurement, and at most."""
+START_FUEL_MAX: Final = 10**8
+"""A unit of one call that needs no more fuel may have spent nearly all of it on its start."""
 FUEL_SHARE: Final = 2
 """A unit begins no call after its fuel limit divided by this, so that a call like the earlier ones fits."""
 
@@ -63,7 +67,10 @@ class ChunkSizer:
     seconds, seconds_max
         The time of a full chunk with few workers, and with very many.
     splits_evenly
-        Whether a repeated list keeps its last chunks whole, if one chunk of `seconds` holds a worker's share.
+        Whether a worker's share of a repeated or sampled list is one chunk, if it fits in `WHOLE_SECONDS`.
+    samples
+        Whether the fuel of a single call and of one small chunk tell the cost of a call without a unit's
+        start. Otherwise chunks grow in rounds, until the start no longer matters.
 
     Attributes
     ----------
@@ -72,6 +79,9 @@ class ChunkSizer:
         cost the unit its weight or the court's cover, and would let a dishonest miner demand more.
     is_single
         Whether the next call needs a unit of its own.
+    is_waiting
+        Whether the map waits for its sample with only one unit in flight. The sample may hold a long call, so
+        the owner must soon end each wait.
     """
 
     def __init__(
@@ -86,6 +96,7 @@ class ChunkSizer:
         seconds: float = TARGET_SECONDS,
         seconds_max: float = GROWN_SECONDS_MAX,
         splits_evenly: bool = False,
+        samples: bool = False,
     ) -> None:
         self.costs = costs or CallCosts()
         self.fuel_limit = self._unit_fuel_max = unit_fuel_max
@@ -94,7 +105,11 @@ class ChunkSizer:
         # After as many calls as the list has, their times are a fair sample, and a worker may get one chunk.
         is_repeated = self.costs.calls >= count
         self._chunks_per_worker = 1 if is_repeated else chunks_per_worker
-        self._splits_evenly = splits_evenly and is_repeated
+        self._splits_evenly = splits_evenly and (is_repeated or samples)
+        self._samples = samples
+        self._start_fuel = 0
+        """The fuel of the latest single call of the sample; 0 if there is none, or it was too long."""
+        self.is_waiting = self.is_sampling
         self._workers = workers
         self._replicas = replicas
         self._seconds = seconds
@@ -107,15 +122,33 @@ class ChunkSizer:
         grown = int(self.full_seconds() * FUEL_PER_SECOND_BOUNDS[1])
         return min(self.fuel_limit, max(self._unit_fuel_max, grown)) // FUEL_SHARE
 
+    @property
+    def is_sampling(self) -> bool:
+        """Whether the measured calls are still too few to tell their cost from that of a unit's start."""
+        return self._samples and self.costs.calls <= WINDOW_UNKNOWN
+
     def note(self, calls: int, fuel: int, milliseconds: int, output_bytes: int = 0) -> None:
         """Record a unit that has ended. Its time, or 0 if unknown, counts as far as its fuel explains it."""
         slowest, fastest = FUEL_PER_SECOND_BOUNDS
         seconds = milliseconds / 1000 or fuel / FUEL_PER_SECOND
-        self.costs.note(calls, min(max(seconds, fuel / fastest), fuel / slowest), output_bytes, fuel)
+        seconds = min(max(seconds, fuel / fastest), fuel / slowest)
+        start = self._start_fuel
+        if calls == 1 and self.is_sampling:
+            self._start_fuel = fuel if fuel <= START_FUEL_MAX else 0
+        if calls > 1 and start < fuel < 2 * start:
+            # The unit was mostly its start, so record the full chunk that its further calls predict.
+            full = start + (fuel - start) * (CHUNK_MAX - 1) // (calls - 1)
+            self.costs.note(CHUNK_MAX, seconds * full / fuel, output_bytes * CHUNK_MAX // calls, full)
+        else:
+            self.costs.note(calls, seconds, output_bytes, fuel)
+        self.is_waiting = self.is_sampling and self._start_fuel > 0
         self._ended_units += 1
 
     def window(self, widen: Callable[[int], int] = int) -> int:
         """Return how many units may be queued or running."""
+        # Calls with a folder take no chunks, and so have no use for a sample.
+        if self.is_waiting and self._left < self._count:
+            return 1
         if not self.costs.calls:
             return WINDOW_UNKNOWN
         if self.costs.calls_in(self._seconds, self.unit_fuel) == 1:
@@ -136,7 +169,7 @@ class ChunkSizer:
             wanted = self._count // (UNITS_PER_WORKER * at_once)
             size = max(size, min(wanted, calls_in(STRETCHED_SECONDS)))
             longest = math.ceil(self._count / (self._chunks_per_worker * at_once))
-            if self._splits_evenly and longest <= calls_in(self._seconds):
+            if self._splits_evenly and longest <= calls_in(WHOLE_SECONDS):
                 # The starts of further units would take longer than the wait for the slowest worker.
                 return min(longest, CHUNK_MAX)
             # With half of a worker's share of the rest, the others can catch up if the chunk is slow.

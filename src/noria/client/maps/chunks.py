@@ -30,6 +30,9 @@ Arguments: TypeAlias = tuple[Any, ...]
 Chunk: TypeAlias = tuple[list[Any], Exception | None]
 """The results up to the first failing call, and that call's exception, if any."""
 
+SEARCH_PARTS: Final = 16
+"""The parts of a chunk that has run out of fuel. Each round of the search pays the whole limit once more."""
+
 
 @sent_from("chunks.py", 38)
 def _call_some(function: Callable[..., T], calls: Iterable[Arguments], fuel: int) -> tuple[list[T], bool]:
@@ -246,9 +249,10 @@ class ChunkFuture(Future[Chunk]):
         elif isinstance(error, OutOfFuel) and len(calls) == 1:
             # After a search, report the chunk's larger fuel, which is already paid for.
             self._end(max(error, self._exhausted or error, key=lambda each: each.fuel))
+        elif isinstance(error, OutOfFuel) and not self._is_fixed:
+            self._exhausted = self._exhausted or error
+            self._split(calls, min(len(calls), SEARCH_PARTS))
         elif self._may_split(calls, error, UnitFailed, UnencodableValue, UnitRefused):
-            if isinstance(error, OutOfFuel):
-                self._exhausted = self._exhausted or error
             self._split(calls)
         elif not isinstance(error, Exception):
             self.set_exception(error)
