@@ -200,7 +200,7 @@ def test_an_early_exception_costs_at_most_two_starts_more(both, position, short)
 @pytest.mark.parametrize("position", [1, 5])
 def test_a_sample_that_raises_starts_no_full_chunks(position):
     job = Job().map(among_short(position, RAISES))
-    assert sum(len(unit.calls) for _, unit, _ in job.waiting) < 50
+    assert sum(len(unit.calls) for _, unit, _ in job.waiting) < COUNT // 50
 
 
 @pytest.mark.parametrize("settings", [{"is_lot": True}, {"run": Mock()}])
