@@ -10,14 +10,16 @@ from typing import Any, Final
 
 from snakemake.io import is_flagged
 
-from noria.client.files.snapshot import RESERVED
+from noria.client.files.snapshot import RESERVED, steps_of
 from noria.native.calls import KEPT_PATHS_MAX
+from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
 from noria.workflows.listing import LostFiles, is_inside, list_project
 from noria.workflows.orders import UNLISTED, JobOrder, Listed
 from noria.workflows.reruns import environment_hash
 from noria.workflows.software import collation, environment_file
+from noria.workflows.sources import ProjectSources
 from noria.workflows.steps import output_name, plan_step, product_name
 from noria.workflows.variables import refuse_read, refuse_set
 
@@ -31,7 +33,7 @@ WHOLE: Final = "whole://"
 class JobCall:
     """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`.
 
-    `guessed` has the undeclared paths that it gets.
+    `guessed` has the undeclared paths that it gets because its code names them.
     """
 
     options: dict[str, Any]
@@ -60,7 +62,7 @@ def _layers(job: Any) -> list[list[Any]]:
 class CallPlanner:
     """Plans the calls of one run, whose jobs get the `declared` variables and the `shared` paths.
 
-    `unlisted` collects the visible folders that jobs could not list.
+    `unlisted` collects the visible folders that jobs could not list. `sources` go to every job.
     """
 
     def __init__(self, dag: Any, declared: Collection[str], shared: Collection[str], lost: LostFiles) -> None:
@@ -76,6 +78,8 @@ class CallPlanner:
         self._makers: dict[str, tuple[Any, bool]] = {}
         """The job that makes each file, and whether the file is temporary."""
         self._written_folders: set[str] = set()
+        self._note_products()
+        self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp())
 
     def plan(self, job: Any) -> JobCall:
         """Return a job's call, or raise `RuleRefused`."""
@@ -86,6 +90,10 @@ class CallPlanner:
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
         environment = environments.pop()
+        limits = _limits(job)
+        # Conda has chosen its packages for this machine, which may have no GPU.
+        if environment is not None and not limits["gpus"]:
+            environment = as_created(self._dag, members[0].conda_env_spec, environment)
         for one in members:
             # The record of the outputs must not show an edit that is made while the job runs.
             environment_hash(one)
@@ -111,6 +119,9 @@ class CallPlanner:
         sent = inputs | sendable(named, lambda name: name not in products and self._is_steady(name))
         # Such a rule sees only its input on this machine too.
         is_minimal = all(str(one.rule.shadow_depth).endswith("minimal") for one in members)
+        guessed = sent - inputs
+        if not is_minimal:
+            sent |= self._sources_beside(sent)
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in _layers(job)],
             listing=[] if is_minimal else self._listing(named, sent, products),
@@ -120,13 +131,19 @@ class CallPlanner:
         )
         moved = {name for name in sent if name.partition("/")[0] in RESERVED}
         logs = [product_name(file) for one in members for file in one.log]
-        options = _limits(job) | {
+        options = limits | {
             "conda": environment,
             "files": [self._entry(name) for name in sorted(sent - moved)],
             "outputs": [*map(output_name, outputs), *logs],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
-        return JobCall(options, order, [(name, Path(name)) for name in sorted(moved)], sent - inputs)
+        return JobCall(options, order, [(name, Path(name)) for name in sorted(moved)], guessed)
+
+    def _sources_beside(self, sent: set[str]) -> set[str]:
+        """Return the project's sources that a job does not get anyway."""
+        whole = sent | self._shared
+        names = (name for name in self.sources.unchanged() if whole.isdisjoint(steps_of(name)))
+        return set(filter(self._is_steady, names))
 
     def _listing(self, named: NamedPaths, sent: set[str], products: set[str]) -> list[Listed]:
         """Return the paths that a job lacks, or raise `RuleRefused` if it names an unlisted folder."""
@@ -161,6 +178,10 @@ class CallPlanner:
 
     def _is_made(self, name: str) -> bool:
         return any(str(path) in self._makers for path in (name, *Path(name).parents))
+
+    def _is_written(self, name: str) -> bool:
+        """Return whether any rule can write a path, even if this run does not ask for it."""
+        return name in self._makers or any(rule.is_producer(name) for rule in self._dag.workflow.rules)
 
     def _is_steady(self, name: str) -> bool:
         """Return whether a path is up to date, and no job of this run will change or remove it."""

@@ -53,6 +53,7 @@ UNLISTED_FOLDERS: Final = (
     "there for an undeclared file may miss it: declare such files"
 )
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
+SOURCES: Final = "every job gets the project's small source files: {names}"
 ACTIVATED: Final = (
     "a machine lacks {names}, so rules that miss a program run again with the conda packages of {prefix}, "
     "but without those from pip. Pass --noria-conda {prefix} to give them to all rules from the start"
@@ -90,7 +91,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
         self._is_cancelled = False
         self._warned: set[str] = set()
-        self._guessed: set[str] = set()
+        self._guessed = set(self._planner.sources.unchanged())
 
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""
@@ -134,6 +135,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                     self._native = _open(self.workflow, self._secrets)
             except (Error, OSError, ValueError) as error:
                 raise WorkflowError(f"Noria cannot start: {error}") from None
+            if names := ", ".join(map(repr, sorted(self._guessed))):
+                self.logger.warning(f"noria: {SOURCES.format(names=names)}")
             # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
             warnings.filterwarnings("ignore", category=FileNotSent)
             warnings.filterwarnings("ignore", category=FileNotWritten)

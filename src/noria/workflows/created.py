@@ -1,0 +1,39 @@
+"""Finds the environment that Snakemake has already created for a ``conda:`` file."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from snakemake.logging import logger
+
+from noria.native.client.conda.option import CondaLocks
+from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
+from noria.native.conda.channels import own_channels, public_url
+from noria.workflows.activated import pin_file_of
+from noria.workflows.errors import RuleRefused
+from noria.workflows.inputs import normal_name
+from noria.workflows.reruns import MinersEnvironment
+
+
+@cache
+def as_created(dag: Any, spec: Any, file: Path) -> Path:
+    """Return a pin file of that environment if miners can have the same, and otherwise the `file`."""
+    prefix = Path(MinersEnvironment(dag.workflow, env_file=spec.file).address)
+    if not prefix.with_suffix(".env_setup_done").exists():
+        return file
+    subdir = CondaLocks(is_local=dag.workflow.executor_settings.local).subdir
+    try:
+        # A file with a section for pip must still be refused.
+        recipe = recipe_of_text(read_text(file), subdir)
+        pins = pin_file_of(prefix)
+    except (RecipeError, RuleRefused):
+        return file
+    channels = [own_channels().get(name, public_url(name)) for name in (*recipe.channels, "conda-forge")]
+    folders = tuple(f"{channel}/{folder}/" for channel in channels for folder in (subdir, "noarch"))
+    _, *urls = pins.read_text().splitlines()
+    if recipe.is_explicit or recipe.variables or not all(url.startswith(folders) for url in urls):
+        return file
+    logger.info(f"noria: jobs with {normal_name(file)} get exactly the packages of {normal_name(prefix)}")
+    return pins

@@ -1,0 +1,98 @@
+"""Chooses the small source files that every job gets, as with Snakemake's own remote executors.
+
+The choice precedes the first job, and can then only shrink. A miner's answer thus adds nothing to it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from noria.client.files.hashing import refuse_keys
+from noria.client.files.snapshot import RESERVED, steps_of
+from noria.client.files.trees import LOG_SUFFIX
+from noria.primitives.internet.credentials import credential_in
+from noria.work.functions import CannotTravel
+from noria.workflows.inputs import is_hidden
+from noria.workflows.listing import list_project
+
+FILES_MAX: Final = 64
+FILE_BYTES_MAX: Final = 128 << 10
+BYTES_MAX: Final = 1 << 20
+GIT_SECONDS: Final = 10
+LEFT_OUT: Final = re.compile(rf"secret|passw|credential|token|\\|(\.log|\.out|\.err|{LOG_SUFFIX})\Z", re.I)
+"""Names that suggest a secret, or a file that may grow during the run."""
+
+
+class ProjectSources:
+    """The files that git tracks, or without git all that are small and visible. Upper folders come first.
+
+    None `is_written` by a rule, or has changed since the run has `started`, in seconds since 1970.
+    """
+
+    def __init__(self, is_written: Callable[[str], bool], started: float) -> None:
+        self._versions: dict[str, tuple[int, int]] = {}
+        room = BYTES_MAX
+        for name, size, time_ns in _candidates():
+            if len(self._versions) == FILES_MAX:
+                break
+            is_product = any(map(is_written, steps_of(name)))
+            if size <= room and time_ns < started * 1e9 and not is_product and _may_travel(name):
+                self._versions[name] = size, time_ns
+                room -= size
+
+    def unchanged(self) -> list[str]:
+        """Return the files that are still as they were."""
+        return [name for name, version in self._versions.items() if _version(name) == version]
+
+
+def _candidates() -> list[tuple[str, int, int]]:
+    if Path.home().resolve().is_relative_to(Path.cwd()):
+        return []
+    tracked = _tracked()
+    rows = [
+        (name, size, time_ns)
+        for name, size, _, time_ns in list_project((), (), set())
+        if 0 < size <= FILE_BYTES_MAX and not is_hidden(name) and (tracked is None or name in tracked)
+    ]
+    return sorted(rows, key=lambda row: (row[0].count("/"), row[1], row[0]))
+
+
+def _tracked() -> set[str] | None:
+    """Return the files that git tracks below the working folder; None if that lies in no repository."""
+    if not any((folder / ".git").exists() for folder in (Path.cwd(), *Path.cwd().parents)):
+        return None
+    command = ["git", "ls-files", "-z"]
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=GIT_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError):
+        # What the user keeps out of the repository is unknown.
+        return set()
+    return set(os.fsdecode(done.stdout).split("\0"))
+
+
+def _may_travel(name: str) -> bool:
+    if LEFT_OUT.search(name) or not name.isprintable() or name.partition("/")[0] in RESERVED:
+        return False
+    path = Path(name).absolute()
+    if path.resolve() != path or os.path.lexists(name + LOG_SUFFIX):
+        return False
+    try:
+        with path.open("rb") as file:
+            content = file.read(FILE_BYTES_MAX)
+        refuse_keys(name, content)
+    except (OSError, CannotTravel):
+        return False
+    return not credential_in(content)
+
+
+def _version(name: str) -> tuple[int, int] | None:
+    try:
+        status = os.lstat(name)
+    except OSError:
+        return None
+    return status.st_size, status.st_mtime_ns

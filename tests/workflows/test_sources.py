@@ -1,0 +1,103 @@
+"""Every job gets the project's small source files, and the packages that conda has chosen."""
+
+import json
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from noria.workflows.sources import BYTES_MAX, FILE_BYTES_MAX, FILES_MAX, ProjectSources
+from tests.native.conda.channel import Channel
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, project_with, snakemake
+
+READS = """
+    rule reads:
+        output: "reads{n}"
+        shell: "cat $(echo crtolp | rev) > {output}"
+    rule unasked:
+        output: "{name}.made"
+        shell: "touch {output}"
+"""
+CREATED = """
+    import shutil
+    from noria.workflows.reruns import MinersEnvironment
+    onstart:
+        for name in "plain", "pip":
+            prefix = MinersEnvironment(workflow, env_file=os.path.abspath(f"{name}.yml")).address
+            shutil.copytree("../created", prefix)
+            open(f"{prefix}.env_setup_done", "w").close()
+    rule tool:
+        output: "{name}.txt"
+        conda: "{name}.yml"
+        shell: "tool > {output}"
+"""
+
+
+@pytest.fixture(autouse=True)
+def _folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def _sources(files: dict[str, str]) -> ProjectSources:
+    for name, text in files.items():
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text(text)
+    return ProjectSources(lambda name: name == "made", time.time() + 1)
+
+
+def test_secrets_products_links_and_large_files_stay():
+    Path("link").symlink_to(".env")
+    files = dict.fromkeys(["plotrc", ".env", ".aws/config", "made/a", "run.log", "password", "tmp/a"], "x")
+    files["wallet.json"] = '{"crypto": {"kdf": "scrypt"}}'
+    files["large"] = "x" * (FILE_BYTES_MAX + 1)
+    assert _sources(files).unchanged() == ["plotrc"]
+
+
+@pytest.mark.parametrize(("size", "count"), [(1, FILES_MAX), (FILE_BYTES_MAX, BYTES_MAX // FILE_BYTES_MAX)])
+def test_the_sources_are_bounded(size, count):
+    assert len(_sources({f"f{n}": "x" * size for n in range(FILES_MAX + 1)}).unchanged()) == count
+
+
+def test_a_repository_gives_only_tracked_files():
+    Path("tracked").write_text("x")
+    subprocess.run("git init -q && git add tracked", shell=True, check=True, timeout=60)
+    assert _sources({"patients.csv": "x"}).unchanged() == ["tracked"]
+
+
+def test_the_home_folder_has_no_sources(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert _sources({"letter": "x"}).unchanged() == []
+
+
+def test_what_arrives_during_a_run_is_no_source():
+    sources = _sources({"kept": "x", "replaced": "x"})
+    for name in "replaced", "new":
+        Path(name).write_text("answer")
+    assert sources.unchanged() == ["kept"]
+
+
+def test_jobs_read_a_source_that_nothing_names(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, READS, {"plotrc": "blue\n", "old.made": "x"})
+    done = snakemake(folder, "reads1", "reads2", *IN_JAIL)
+    assert done.returncode == 0, done.stdout
+    assert (folder / "reads2").read_text() == "blue\n"
+    assert done.stdout.count("small source files: 'Snakefile', 'plotrc'\n") == 1
+
+
+def test_a_created_environment_decides_the_packages_but_admits_no_pip(tmp_path):
+    require_jail()
+    recipe = "channels: [tiny]\ndependencies:\n- tool\n"
+    folder = project_with(tmp_path, CREATED, {"plain.yml": recipe, "pip.yml": recipe + "- pip: [six]\n"})
+    record = tmp_path / "created/conda-meta/tool.json"
+    record.parent.mkdir(parents=True)
+    with Channel(tmp_path) as channel:
+        path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
+        channel.add("tool", "2.0")
+        record.write_text(json.dumps({"url": channel.url + path, "sha256": sha256}))
+        words = ["plain.txt", "pip.txt", *IN_JAIL, "--sdm", "conda", "--keep-going"]
+        done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option)
+    assert "has a section for pip" in done.stdout
+    assert (folder / "plain.txt").read_text() == "tool 1.0\n", done.stdout
