@@ -30,6 +30,10 @@ TOOLS = """
     rule tool:
         output: "made"
         shell: "tool > {output}"
+    rule module:
+        output: "module"
+        log: "module.log"
+        shell: "command -v tool > {log} || (echo No module named x > {log}; false); tool > {output}"
     rule plain:
         output: "plain"
         shell: "printenv CONDA_PREFIX > {output} || true"
@@ -53,7 +57,8 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
     prefix = tmp_path / "activated"
     for name in ("bin", "conda-meta"):
         (prefix / name).mkdir(parents=True)
-    (prefix / "bin/tool").touch(0o755)
+    for name in ("tool", "python"):
+        (prefix / "bin" / name).touch(0o755)
     variables = {"CONDA_PREFIX": str(prefix), "PATH": f"{prefix}/bin:{os.environ['PATH']}"}
     with Channel(tmp_path) as channel:
         path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
@@ -61,9 +66,11 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
         (prefix / "conda-meta/tool.json").write_text(
             json.dumps({"url": channel.url + path, "sha256": sha256})
         )
-        done = snakemake(folder, "made", "plain", *IN_JAIL, NORIA_CONDA_CHANNELS=channel.option, **variables)
+        words = ["made", "module", "plain", *IN_JAIL]
+        done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option, **variables)
     assert done.returncode == 0, done.stdout
     assert [(folder / name).read_text() for name in ("made", "plain")] == ["tool 1.0\n", ""]
+    assert (folder / "module.log").read_text().endswith("/tool\n")
     assert done.stdout.count(f"with the conda packages of {prefix}") == 1
 
 

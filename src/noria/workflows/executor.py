@@ -29,6 +29,7 @@ from noria.workflows.guest import run_job, some
 from noria.workflows.listing import LostFiles
 from noria.workflows.orders import JobReport
 from noria.workflows.results import (
+    NO_MODULE,
     clear_products,
     hints_for,
     lacked_programs,
@@ -55,7 +56,7 @@ UNLISTED_FOLDERS: Final = (
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 SOURCES: Final = "every job gets the project's small source files: {names}"
 ACTIVATED: Final = (
-    "a machine lacks {names}, so rules that miss a program run again with the conda packages of {prefix}, "
+    "a machine lacks your {names}, so rules that miss it run again with the conda packages of {prefix}, "
     "but without those from pip. Pass --noria-conda {prefix} to give them to all rules from the start"
 )
 NOT_RETURNED: Final = (
@@ -150,15 +151,17 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 self._warn_once(str(file), note)
         future.add_done_callback(lambda _: self._report_later(info, call, future))
 
-    def _repeat_activated(self, info: SubmittedJobInfo, call: JobCall, error: BaseException) -> bool:
+    def _repeat_activated(self, info: SubmittedJobInfo, call: JobCall, programs: list[str]) -> bool:
         """Start a job again if the activated environment has a program that it lacked. Return whether so."""
-        programs = lacked_programs(error)
         if call.order["has_conda"] or (prefix := activated_with(programs)) is None:
             return False
         self._warn_once(str(prefix), ACTIVATED.format(names=some(programs), prefix=prefix))
         try:
             if info.job.name not in self._activated:
                 self._activated[info.job.name] = pin_file_of(prefix)
+            # The first attempt's logs must not pass for the second's.
+            for log in (log for job in members_of(info.job) for log in job.log):
+                Path(log).unlink(missing_ok=True)
             self._submit(info, call.within(self._activated[info.job.name]))
         except Exception as refusal:
             self.logger.error(printable(f"Noria cannot use the activated environment: {reason_of(refusal)}"))
@@ -183,17 +186,19 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def _finish(self, info: SubmittedJobInfo, call: JobCall, future: NativeFuture[Any]) -> None:
         members = members_of(info.job)
         error = future.exception()
-        if error is not None and self._repeat_activated(info, call, error):
-            if future.kept:
-                shutil.rmtree(future.kept, ignore_errors=True)
-            return
         lines: list[str] = []
         with suppress(Error, RuntimeError, OSError):
             lines = printable(future.log).splitlines()
+        ends = place_logs(members, future.kept) if error is not None and future.kept else []
+        hints = hints_for([*lines, *ends])
+        # Only a shell starts the ``python`` of the activated environment, which may have the module.
+        pythons = ["python"] if NO_MODULE in hints and all(job.is_shell for job in members) else []
+        if error is not None and self._repeat_activated(info, call, lacked_programs(error) or pythons):
+            return
+        with suppress(OSError):
             sys.stderr.writelines(f"{line}\n" for line in lines if line and not line.startswith(LOST))
         if error is not None:
-            ends = place_logs(members, future.kept) if future.kept else []
-            ends += hints_for([*lines, *ends])
+            ends += hints
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
         measures, undeclared = msgspec.convert(future.result(), JobReport)
