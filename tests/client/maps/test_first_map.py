@@ -70,6 +70,7 @@ class Job:
 
     def queue(self, function, sizer, meter, unit):
         future = Unit()
+        sizer.is_single = False
         (self.waiting.appendleft if unit.is_next else self.waiting.append)((future, unit, sizer.unit_fuel))
         return future
 
@@ -152,6 +153,10 @@ def test_a_first_map_takes_four_units_and_a_later_one_two(speed):
     job = Job(speed=speed).map([SHORT] * COUNT)
     assert len(job.sizes) == 4
     assert job.map([SHORT] * COUNT).sizes[4:] == [COUNT // 2] * 2
+
+
+def test_a_trial_with_one_call_leaves_the_sample_to_the_next_map():
+    assert len(Job().map([SHORT]).map([SHORT] * COUNT).sizes) == 1 + 4
 
 
 @pytest.mark.parametrize("fuel", [SHORT, 10**6, 10**7, 10**8, 10**9, LONG])

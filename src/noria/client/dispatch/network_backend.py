@@ -168,7 +168,7 @@ class NetworkBackend:
         self._limit_wait(sizer)
         sizer.fuel_limit = self.fuel_limit or sizer.fuel_limit
         # Earlier maps tell the time of a call, but only a first unit tells the size of these items.
-        sizer.is_single = bool(items) and not are_small(items)
+        sizer.is_single = sizer.is_sampling or (bool(items) and not are_small(items))
         return sizer
 
     def _limit_wait(self, sizer: ChunkSizer) -> None:
