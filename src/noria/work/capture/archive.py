@@ -44,6 +44,8 @@ __all__ = [
 
 CACHED_BYTES_MAX: Final = 64 << 10
 """Each ``submit`` captures its function anew, mostly with equal steps. Large ones would hold much memory."""
+CACHED_STEPS_MAX: Final = 64
+"""The calls of a map share most steps, such as those of guest code, which several passes pack again."""
 
 _cached_part: Final = lru_cache(maxsize=16)(container.pack_part)
 _VERSION: Final = encode(None).removesuffix(b"N")
@@ -107,6 +109,9 @@ def pack_step(step: Step) -> bytes:
     return encode(step).removeprefix(_VERSION)
 
 
+_cached_step: Final = lru_cache(maxsize=CACHED_STEPS_MAX)(pack_step)
+
+
 def append_steps(arguments: bytes, first: int, steps_from: Callable[[int], Sequence[bytes]]) -> bytes:
     """Add encoded steps to an arguments part whose own are numbered from `first`.
 
@@ -138,12 +143,23 @@ def _checked(tag: str, steps: tuple[Step, ...], last: bytes, limit: int, remedy:
         )
     size = len(last) + sum(len(field) for step in steps for field in step if type(field) in (str, bytes))
     if size < limit:
-        is_repeated = tag == FUNCTION_TAG and size < CACHED_BYTES_MAX
-        part = (_cached_part if is_repeated else container.pack_part)(tag, steps, last)
+        part = _packed(tag, steps, last, size)
         size = len(part)
         if size <= limit:
             return part
     raise ArchiveTooLarge(f"{size} bytes of source and data; at most {limit} can be sent; {remedy}")
+
+
+def _packed(tag: str, steps: tuple[Step, ...], last: bytes, size: int) -> bytes:
+    """Return `container.pack_part`, and reuse what small parts repeat. `size` counts their text and data."""
+    if size >= CACHED_BYTES_MAX:
+        return container.pack_part(tag, steps, last)
+    if tag == FUNCTION_TAG:
+        return _cached_part(tag, steps, last)
+    if len(steps) > CACHED_STEPS_MAX:
+        return container.pack_part(tag, steps, last)
+    packed = map(_cached_step, steps)
+    return b"".join((_BEFORE_COUNT, _varint(len(steps)), *packed, b"b", _varint(len(last)), last))
 
 
 def join(function: bytes, arguments: bytes) -> bytes:

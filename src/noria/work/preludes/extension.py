@@ -76,5 +76,6 @@ def _part(part: bytes, tag: str, first: int, program: bytes) -> bytes:
     return part
 
 
+@lru_cache(maxsize=16)
 def _call(callee: int, argument: bytes) -> container.Step:
     return container.CALL, encode_with_refs((StepRef(callee), (argument,), {}))

@@ -80,8 +80,13 @@ def _part(function: bytes, arguments: bytes, setup: FileSetup) -> bytes:
     steps, call = container.parse_part(arguments, container.ARGUMENTS_TAG, first)
     if setup.reports and (observing := lookup_installation(first + len(steps)))[0] not in steps:
         steps += observing
-    more = module_steps(first + len(steps), HOME, file_helpers(setup))
+    more = _installation(first + len(steps), setup)
     return arguments if more[0] in steps else archive.pack_arguments((*steps, *more), call)
+
+
+@lru_cache(maxsize=16)
+def _installation(first: int, setup: FileSetup) -> tuple[container.Step, ...]:
+    return module_steps(first, HOME, file_helpers(setup))
 
 
 @lru_cache(maxsize=2)

@@ -138,6 +138,7 @@ def installation(first: int, subjects: str) -> tuple[Step, ...]:
     return (*steps, *_tie_installation(first + len(steps))) if "ties" in names else steps
 
 
+@lru_cache(maxsize=16)
 def lookup_installation(first: int) -> tuple[Step, ...]:
     """Return the steps that run `lookup_guest`, numbered from `first`."""
     return module_steps(first, "noria_lookups", installing("noria_lookups", "lookup_guest"))

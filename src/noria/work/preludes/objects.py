@@ -98,8 +98,14 @@ def _part(call: Call, arguments: bytes, position: int) -> bytes:
     steps, values = container.parse_part(arguments, ARGUMENTS_TAG, first)
     if position == 0:
         is_strict = any(map(object_guest.is_lossy, call.classes.values()))
-        steps += module_steps(first + len(steps), HOME, executing(HOME, "object_hook"))
-        given = packed("object_guest"), list(call.code.function), is_strict
-        steps += call_steps(first + len(steps), HOME, "install", *given)
+        steps += _installation(first + len(steps), tuple(call.code.function), is_strict=is_strict)
     steps += call_steps(first + len(steps), HOME, "begin", position, list(call.code.arguments[position]))
     return archive.pack_arguments(steps, values)
+
+
+@lru_cache(maxsize=16)
+def _installation(first: int, code: tuple[int, ...], *, is_strict: bool) -> tuple[container.Step, ...]:
+    """Return the steps that install `object_guest`. `code` numbers the function's functions and classes."""
+    steps = module_steps(first, HOME, executing(HOME, "object_hook"))
+    given = packed("object_guest"), list(code), is_strict
+    return *steps, *call_steps(first + len(steps), HOME, "install", *given)
