@@ -13,6 +13,9 @@ from noria.work.units.ids import ProgramId
 
 MARK: Final = "noria: looked for usage "
 """Clients of 0.7.0 hide a line that begins with the first three words."""
+JOINED_MARK: Final = "noria: earlier calls of the unit: "
+"""Begins the first line in the log of a unit with joined calls. See `noria.native.joined`."""
+_JOINED: Final = re.compile(rf"\A\n{JOINED_MARK}.*\n".encode())
 _LINE: Final = re.compile(rf"\n{MARK}([0-9]{{1,15}}) ([0-9]{{1,15}})\n".encode())
 
 
@@ -41,5 +44,11 @@ def usage_in(log: bytes, program: ProgramId | None = None) -> CallUsage:
 
 
 def without_usage(log: bytes) -> bytes:
-    """Return a log without the line of its usage."""
-    return _LINE.sub(b"", log)
+    """Return a log without the lines of its usage, and of its unit's earlier calls."""
+    return _LINE.sub(b"", _JOINED.sub(b"", log))
+
+
+def without_last_usage(log: bytes) -> bytes:
+    """Return the log of a unit's last call without the usage of the whole unit."""
+    lines = list(_LINE.finditer(log))
+    return log[: lines[-1].start()] + log[lines[-1].end() :] if lines else log

@@ -23,12 +23,13 @@ from noria.native.jail.process import Jail, JailBroken
 from noria.native.jail.sent_files import SentFiles
 from noria.native.jail.view import View
 from noria.native.jail.watch import Watch
+from noria.native.joined import JoinedRun
 from noria.native.notes import LARGE_HOME, miss_line
 from noria.native.outputs import with_checkpoint
 from noria.native.programs import HOW_TO_ADD
 from noria.native.restarts import CallRestarts
 from noria.native.run import Ended, Run
-from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.files.manifest import EMPTY_FOLDER, InvalidFolder
 from noria.work.files.source import FolderSource
 from noria.work.units.receipts import Status
 
@@ -49,6 +50,7 @@ class QueuedCall:
     notes: bytes
     builds: str
     driver: DriverJail | None
+    joined: JoinedRun | None
 
 
 @dataclass(eq=False, slots=True)
@@ -83,7 +85,23 @@ class OpenJail:
     on_damage: Callable[[], None]
 
     def run(self, order: QueuedCall) -> tuple[Ended, bool]:
-        """Return a call's result, and whether its jail can run another."""
+        """Return a unit's result, and whether its jail can run another."""
+        if (joined := order.joined) is None:
+            return self._run_call(order)
+        while True:
+            ended, is_reusable = self._run_call(replace(order, payload=joined.payload, folder=joined.folder))
+            # If a later call changed a linked file, the calls that had it would have to fail.
+            if not is_reusable or self.files.linked or (following := joined.next_after(ended)) is None:
+                return joined.finish(ended, order.call), is_reusable
+            try:
+                folder = joined.folder_of(following)
+                self.files.lay_out(folder, order.call, order.run.check)
+            except (InvalidFolder, MachineFailure, OSError):
+                # The call meets this trouble again in another unit, where it costs no neighbour's result.
+                return joined.finish(ended, order.call), False
+            joined.advance(ended, following, folder)
+
+    def _run_call(self, order: QueuedCall) -> tuple[Ended, bool]:
         call = order.call
         jail, files = self.jail, self.files
         if call.command and not jail.has_program(name := call.command[0]) and not self.view.has_command(name):
@@ -135,6 +153,8 @@ class OpenJail:
             exchange.check_time()
             if exchange.is_running:
                 order.run.limit_ends_at = exchange.limit_ends_at
+            if order.joined is not None:
+                order.joined.tick()
             exchange.look_for_handlers()
             kills.check_if_due(exchange)
             watch.check(exchange.spooled_bytes, order.allowed_bytes)

@@ -106,6 +106,7 @@ OPTIONS: Final = {
     **_native("connect", "the sandbox has no network"),
     **_native("secrets", "a call in the sandbox reaches no server: use env"),
     **_native("mirror", "the sandbox has no file times or execute bits, and must not depend on your paths"),
+    **_native("join", "only waiting native calls share a unit"),
     **_native("conda", "the sandbox runs no installed programs"),
     **_native("fresh", "only a jail copies whole modules"),
     **_native("labels", "the sandbox is the same on every machine", ExecutorKind.NATIVE),

@@ -127,9 +127,10 @@ class LogPublisher:
         return CallLog(self, label, getattr(conclude, "code", ()))
 
     def attach(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
-        """Give a unit the log of its future."""
-        owner.live_log = owner.live_log or self.open(unit.label, owner.conclude)
-        unit.log = masking(owner.live_log, unit.secrets)
+        """Give a unit the log of its future, unless it has one."""
+        if unit.log is None:
+            owner.live_log = owner.live_log or self.open(unit.label, owner.conclude)
+            unit.log = masking(owner.live_log, unit.secrets)
 
     def tell(self, message: str) -> None:
         """Publish a line of Noria's own, once. It is printed only on request, since calls may be quiet."""

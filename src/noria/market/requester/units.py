@@ -118,6 +118,8 @@ class WorkUnit:
         The values to mask in a native unit's log and error.
     wish
         The machines on which a native unit may run.
+    may_repeat
+        Says whether a native unit that has lost its miner goes to another. Otherwise it is cancelled.
 
     Attributes
     ----------
@@ -167,6 +169,7 @@ class WorkUnit:
     secrets: tuple[str, ...] = ()
     earlier_folders: Callable[[], Iterable[FolderSource]] = tuple
     wish: MachineWish = field(default_factory=MachineWish)
+    may_repeat: Callable[[], bool] = lambda: True
     base_limit: int = field(init=False)
     input_bytes: int = field(init=False)
     input_id: BlobId = field(init=False)

@@ -88,4 +88,5 @@ def _for_this_machine(native: NativeCalls) -> NativeCalls:
     )
     trial.streams = RandomStreams(0 if native.streams.is_seeded else None)
     trial.returns_prints = False
+    trial.joins = False
     return trial

@@ -174,6 +174,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         443. Only miners that allow them all get the calls. See `docs/guide/packages.md`.
     secrets
         Further variables, whose values Noria stores only in a detached job's orders. Miners can read them.
+    join
+        Whether waiting calls of a short function may share a unit, and so its receipt.
 
     Raises
     ------
@@ -233,6 +235,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         env: Mapping[str, str] | None = None,
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
+        join: bool = True,
         **refused: object,
     ) -> None:
         check_options(ExecutorKind.NATIVE, refused)
@@ -257,6 +260,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         origins = ModuleTransferPolicy(packages, fresh)
         native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
         native.units_per_process = units_per_process(max_tasks_per_child)
+        native.allow_joining(join)
         if logs == STDOUT:
             native.return_prints()
         options = JobOptions(
@@ -347,6 +351,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         env: Mapping[str, str] | None = None,
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
+        join: bool = True,
         **refused: object,
     ) -> Self:
         """Return an executor that uses this machine's jail and this process's packages, and has no ``job``.
@@ -392,6 +397,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         origins.uses_own_builds = resume is None
         native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
         native.units_per_process = units_per_process(max_tasks_per_child)
+        native.allow_joining(join)
         if logs == STDOUT:
             native.return_prints()
         run = run_of(resume, changed, native.files, native.streams)
@@ -510,6 +516,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         conda: CondaOption | None = None,
         files: Iterable[AnyPath] | None = None,
         outputs: Iterable[AnyPath] | None = None,
+        join: bool | None = None,
         **refused: object,
     ) -> Self:
         """Return a view: an executor with the same job and budget, whose calls have other options.
@@ -540,7 +547,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             "signal": signal,
             "connect": None if connect is None else user_entries(connect),
         }
-        others = "env", "secrets", "miners", "labels", "conda", "files", "outputs"
+        others = "env", "secrets", "miners", "labels", "conda", "files", "outputs", "join"
         refuse_in_view(self._backend.kind, refused, [*given, *others])
         changes = {name: value for name, value in given.items() if value is not None}
         if gpus == 0:
@@ -560,6 +567,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         options = view._conda.applied_to(replace(self._backend.native.options, **changes))
         view._backend = self._backend.with_options(options, env, secrets)
         view._backend.native.wish = wish
+        if join is not None:
+            view._backend.native.allow_joining(join)
         view._backend.use_files(files, outputs)
         view._dispatcher = self._dispatcher.for_view(view._backend)
         view._dispatcher.files = view._backend.native.files

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.standard_output import Logs
 from noria.client.network_futures import AnyNetworkFuture
@@ -37,6 +37,9 @@ from noria.native.outputs import split_result, spooled
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.primitives.types import Wei
+
+if TYPE_CHECKING:
+    from noria.native.client.joining.joiner import Joiner
 
 LOOKAHEAD_UNITS: Final = 1024
 """How many units that wait for GPUs another may overtake."""
@@ -143,6 +146,8 @@ class LocalJob:
         self._waiting: OrderedDict[WorkUnit, Call] = OrderedDict()
         self._running: dict[WorkUnit, Call] = {}
         self._is_closed = False
+        self.held: Joiner | None = None
+        """Has the calls that wait for each other, or share a unit."""
         self._note = ""
         self._note_due = 0.0
         self._units = self._done = self._fuel = 0
@@ -165,6 +170,22 @@ class LocalJob:
             self._waiting.move_to_end(unit, last=not unit.is_next)
             self._units += 1
             self._changed.notify_all()
+
+    def attach_log(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
+        """Give a unit the log of its future, before the job gets it."""
+        self._logs.attach(unit, owner)
+
+    def deliver(self, call: Callable[[], None]) -> None:
+        """Run a call like a unit's callback, but in a new thread, because all workers may be busy."""
+
+        def run() -> None:
+            self._own.is_worker = True
+            with self._delivering, suppress(BaseException):
+                call()
+
+        # No thread starts while Python exits.
+        with suppress(RuntimeError):
+            threading.Thread(target=run, name="noria-call", daemon=True).start()
 
     def priced_unit(self, call: Call, make: Callable[[Call], WorkUnit]) -> WorkUnit:
         """Return the unit of a call. This machine's GPUs have no price."""
@@ -292,7 +313,7 @@ class LocalJob:
         """Return the counts of units and fuel, and what a started call waits for."""
         with self._changed:
             runs = [self._live[unit].run for unit in self._running]
-        return JobView(
+        view = JobView(
             state="local" if self._end is None else "closed",
             requester="",
             budget="0",
@@ -306,6 +327,7 @@ class LocalJob:
             seconds=(self._end or time.monotonic()) - self._start,
             note=next((run.note for run in runs if run is not None and run.note), ""),
         )
+        return view if self.held is None else self.held.added_to(view)
 
     def top_up(self, amount: int) -> None:
         """Raise `JobError`."""
@@ -319,6 +341,8 @@ class LocalJob:
         """Refuse new units. When the others have ended, end the jails and remove the folder."""
         if os.getpid() != self._pid or self._end is not None:
             return
+        if cancel_queued and self.held is not None:
+            self.held.cancel(stop_running=stop_running)
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()

@@ -73,6 +73,8 @@ class NativeCalls:
         """That of the executor itself, from which a view's may differ."""
         self.units_per_process = 0
         """The most units that one process of a jail runs; 0 for no limit."""
+        self.joins = True
+        """Whether the user lets waiting calls share a unit."""
         self.returns_prints = False
         """Whether the standard output of functions returns with their results."""
         self._pool_watch: CodeWatch | None = None
@@ -155,6 +157,18 @@ class NativeCalls:
         # `max_tasks_per_child` counts single calls, whereas a standard `Pool` counts chunks too.
         counts_calls = self.units_per_process and self._pool_watch is None
         return not (self.single_option or self.limits.connect or counts_calls)
+
+    @property
+    def may_join(self) -> bool:
+        """Whether waiting calls may share a unit. Nothing could mask a secret among its outcomes."""
+        is_single = self.limits.gpus or self.setup.secrets or self.options.replicas not in (None, 1)
+        return self.joins and self.may_group and not is_single
+
+    def allow_joining(self, join: bool) -> None:
+        """Take the option ``join``, or raise `InvalidOption`."""
+        if type(join) is not bool:
+            raise InvalidOption("join", f"must be True or False, not {join!r:.40}")
+        self.joins = join
 
     def refuse_groups(self, cause: str) -> None:
         """Raise `InvalidOption` if calls must not share a unit, as they would through `cause`."""

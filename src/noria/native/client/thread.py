@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -62,6 +62,10 @@ from noria.network.transport import Transport
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Wei
+
+if TYPE_CHECKING:
+    from noria.client.network_futures import AnyNetworkFuture
+    from noria.native.client.joining.joiner import Joiner
 
 AHEAD_PART: Final = 8
 """For calls that are ordered ahead, the first caps grow to at most the budget divided by this."""
@@ -170,6 +174,8 @@ class NativeJobThread(JobThread):
         self._surveying = asyncio.Lock()
         self.on_hired: Callable[[], None] = lambda: None
         self.on_installation: Callable[[str], None] = drop_line
+        self.held: Joiner | None = None
+        """Has the calls that wait for each other, or share a unit."""
         self._software = SoftwareSurvey(self._ask_about)
         super().__init__(settings, is_paused)
         self._sleepers: Sleepers | None = None
@@ -182,6 +188,20 @@ class NativeJobThread(JobThread):
     def _warn_of_sleepers(self, message: str) -> None:
         """Warn also beside a progress bar, which would not show that the wait may last for days."""
         self._warn(message, JobWaits)
+
+    def attach_log(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
+        """Give a unit the log of its future, before the job gets it."""
+        self._logs.attach(unit, owner)
+
+    def deliver(self, call: Callable[[], None]) -> None:
+        """Queue a call for the thread of the results."""
+        self._threads.deliver(call)
+
+    def close(self, *, wait: bool, cancel_queued: bool, stop_running: bool) -> None:
+        """Act like `JobThread.close`, also for the `held` calls."""
+        if cancel_queued and self.held is not None:
+            self.held.cancel(stop_running=stop_running)
+        super().close(wait=wait, cancel_queued=cancel_queued, stop_running=stop_running)
 
     def calls_at_once(self, call: Call, usual: int) -> int:
         """Return how many such calls the job's miners can run at once, at most `usual` unless they are large.
@@ -432,6 +452,8 @@ class NativeJobThread(JobThread):
     def view(self) -> JobView:
         """Return the job's snapshot."""
         view = msgspec.structs.replace(super().view(), is_native=True)
+        if self.held is not None:
+            view = self.held.added_to(view)
         # Only the runner sends the opening.
         is_hiring = self._runner is None and view.state == "opening"
         if self._opening is not None and (is_hiring or self._opening.problem):

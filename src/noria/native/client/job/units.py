@@ -191,7 +191,9 @@ class NativeUnitTable:
         replicas = 0 if unit.is_over else self._lifecycle.config.replicas
         for attempt in sorted(unit.attempts, key=lambda each: each.result is None)[replicas:]:
             attempt.assignment.cancel(attempt)
-        if len(unit.attempts) < replicas:
+        if len(unit.attempts) < replicas and not unit.work.may_repeat():
+            self.fail(unit, CancelledError())
+        elif len(unit.attempts) < replicas:
             self.urgent[unit] = None
         elif replicas and all(each.is_complete for each in unit.attempts):
             self._deliver(unit)

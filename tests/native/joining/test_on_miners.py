@@ -1,0 +1,46 @@
+"""Joined calls on a real node."""
+
+import time
+
+import pytest
+
+from noria import NativeExecutor
+from noria.client.receipt_files import verify_receipt_file
+from tests.cli.command import noria
+from tests.native.jails import require_jail
+from tests.native.joining import cases
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def executor(tmp_path, monkeypatch):
+    require_jail()
+    for name in ("NORIA_WALLET", "NORIA_JOBS", "XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_NODE"):
+        monkeypatch.setenv(name, str(tmp_path / name))
+    # Beside other tests, a jail with a lower priority would starve, and no call would be short.
+    monkeypatch.setenv("NORIA_NICENESS", "0")
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    try:
+        up = noria(
+            "network", "up", "--native", "--nodes", "2", "--units", "1", "--dir", tmp_path / "NORIA_NODE"
+        )
+        assert up.returncode == 0, up
+        with NativeExecutor("500 NOR", memory="256 MiB", time_limit="5m", output="out", logs=False) as made:
+            yield made
+    finally:
+        noria("network", "down", "--dir", tmp_path / "NORIA_NODE")
+
+
+def test_joined_calls_keep_their_outcomes_and_share_exactly_what_was_paid(executor, tmp_path):
+    while sum(place.done > 0 for place in executor.stats().places) < 2:
+        list(executor.map(time.sleep, [0.05] * 8, chunksize=1, timeout=cases.WAIT))
+    futures, _, _ = cases.own_outcomes(executor)
+    units = {future._known().unit_id: future._shared_result or future._known() for future in futures}
+    assert sum(future.cost for future in futures) == sum(unit.cost for unit in units.values()) > 0
+    joined = next(future for future in futures if future._shared_result)
+    joined.receipt.save(tmp_path / "receipt.json")
+    assert verify_receipt_file(tmp_path / "receipt.json").replicas
+    cases.own_files(executor)
+    cases.long_call(executor)
