@@ -1,0 +1,52 @@
+"""Fixtures for tests that need calls to join, however busy the machine is."""
+
+import os
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from noria.client.maps.call_costs import CallCosts
+from noria.native.client.joining.joiner import FIRST_REACH, Joiner
+from tests.cli.command import NORIA, noria
+from tests.native.jails import require_jail
+
+
+@pytest.fixture(autouse=True)
+def calls_seem_short(monkeypatch):
+    """Neither a slow machine nor a program's long and failing calls then keep the client from joining."""
+    require_jail()
+    note = CallCosts.note
+    learn = Joiner.note
+
+    def learn_no_caution(joiner, kind, *result, **how):
+        learn(joiner, kind, *result, **how)
+        joiner._functions[kind].reach = FIRST_REACH
+
+    monkeypatch.setattr(Joiner, "note", learn_no_caution)
+    monkeypatch.setattr(
+        CallCosts, "note", lambda costs, calls, _, *rest: note(costs, calls, calls / 1e3, *rest)
+    )
+
+
+@contextmanager
+def one_miner(home, source=None):
+    """Start a network with one miner, which runs the Noria in the folder `source` if there is one."""
+    require_jail()
+    place = "--dir", home / "NORIA_NODE"
+    words = "network", "up", "--native", "--nodes", "1", "--units", "1", *place
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("NORIA_WALLET", "NORIA_JOBS", "XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_NODE"):
+            patch.setenv(name, str(home / name))
+        # Beside other tests, a jail with a lower priority would starve.
+        patch.setenv("NORIA_NICENESS", "0")
+        try:
+            if source is None:
+                up = noria(*words)
+            else:
+                variables = os.environ | {"PYTHONPATH": str(source)}
+                up = subprocess.run([*NORIA, *words], env=variables, capture_output=True, timeout=500)
+            assert up.returncode == 0, up
+            yield
+        finally:
+            noria("network", "down", *place)
