@@ -97,7 +97,7 @@ def long_call(executor):
     assert not wait(futures, WAIT).not_done
     assert [future.log for future in futures] == [f"call {n}\n" for n in range(60) if n != 15]
     deadline = time.monotonic() + WAIT
-    while hanging.log != "hanging\n":
+    while hanging.log != "hanging\n" or not hanging.running():
         assert time.monotonic() < deadline
         time.sleep(0.05)
     assert not hanging.cancel()
