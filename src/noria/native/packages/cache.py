@@ -218,11 +218,12 @@ def _sync(root: Path, check: Callable[[], None]) -> None:
     """Flush all files and folders. Otherwise a power loss could leave empty files that count as installed."""
     for folder, name, found in entries_below(root):
         check()
-        if stat.S_ISREG(found.st_mode):
-            with os.fdopen(os.open(name, os.O_RDONLY, dir_fd=folder), "rb") as file:
-                sync_descriptor(file.fileno())
-        elif stat.S_ISDIR(found.st_mode):
-            sync_folder(Path(f"/proc/self/fd/{folder}/{name}"))
+        if stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode):
+            descriptor = os.open(name, os.O_RDONLY, dir_fd=folder)
+            try:
+                sync_descriptor(descriptor)
+            finally:
+                os.close(descriptor)
     sync_folder(root)
 
 

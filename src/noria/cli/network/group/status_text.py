@@ -47,7 +47,7 @@ def _status_lines(found: dict[str, Any]) -> Iterator[str]:
             yield f"Members for native code: {count_of(len(members['miners']), 'miner')}{wallet}.{own}"
             if members["retired"]:
                 yield f"Retired founders: {', '.join(members['retired'])}."
-        if found["running"] and found["native"] and (channels := found.get("conda_channels")):
+        if found["running"] and found.get("native") and (channels := found.get("conda_channels")):
             yield f"This machine installs conda packages from {', '.join(channels)}."
         if found["running"] and (gateway := found["gateway"]):
             yield f"This machine is a gateway: {gateway.replace('{name}', 'NAME')}."
