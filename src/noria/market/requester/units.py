@@ -119,7 +119,7 @@ class WorkUnit:
     wish
         The machines on which a native unit may run.
     may_repeat
-        Says whether a native unit that has lost its miner goes to another. Otherwise it is cancelled.
+        Says whether a native unit that has lost its miner is ordered again. Otherwise it is cancelled.
 
     Attributes
     ----------

@@ -473,4 +473,6 @@ class NativeAssignment:
             attempt.repeats += 1
         if attempt.repeats > REPEATS_MAX:
             self.give_up(attempt, f"{problem} again and again")
+        elif not attempt.unit.work.may_repeat():
+            self.give_up(attempt, "has lost the call")
         self.channel.has_orders.set()

@@ -60,7 +60,10 @@ class CallMover:
                 if attempt.has_run_long:
                     count_interruption(unit)
                 source.cancel(attempt)
-                target.start(unit, is_presumed_paid=is_presumed_paid)
+                if unit.work.may_repeat():
+                    target.start(unit, is_presumed_paid=is_presumed_paid)
+                else:
+                    source.on_change(unit)
         return awaited
 
     def _awaited_targets(self) -> set[NativeAssignment]:

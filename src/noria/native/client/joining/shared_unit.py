@@ -122,6 +122,8 @@ class SharedUnit:
 
     def hear(self, earlier: list[EarlierOutcome]) -> None:
         """From any thread, take the first line of a unit that still runs."""
+        # At once, because the miner may be lost while a callback holds up the thread for results.
+        self._is_announced = True
         self._joiner.job.deliver(partial(self._announce, earlier))
 
     def stop_joining(self) -> None:
@@ -133,7 +135,6 @@ class SharedUnit:
         with self._joiner.lock:
             if not self._calls:
                 return
-            self._is_announced = True
             taken = self._take(range(last))
             running = self._calls.get(last)
             # The function may have become long.
