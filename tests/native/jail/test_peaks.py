@@ -8,6 +8,7 @@ from noria import NativeExecutor
 from noria.market.call_usage import MARK, CallUsage, usage_in
 from noria.native.client.reports import without_reports
 from noria.native.jail.peaks import UsageRecorder
+from noria.native.jail.worker import SHORT_BYTES, read_record
 from noria.native.outputs import split_output
 from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
@@ -110,3 +111,9 @@ def test_dependent_and_reused_futures_have_the_usage(tmp_path):
     assert (future.is_reused, future.log) == (True, "")
     assert seen[0] == seen[1]
     assert all(seen[0])
+
+
+@pytest.mark.parametrize("size", [1, SHORT_BYTES, 40 * SHORT_BYTES])
+def test_a_record_is_read_whole_however_many_groups_it_lists(size, tmp_path):
+    (tmp_path / "status").write_bytes(bytes(size))
+    assert read_record(str(tmp_path / "status")) == bytes(size)
