@@ -43,6 +43,10 @@ HELD_MAX: Final = 4096
 STALL_SECONDS: Final = 1.0
 FIRST_STALL_SECONDS: Final = 5.0
 """If no unit begins or ends for so long, the job gets all calls. The first ones also wait for its opening."""
+FIRST_RESULT_SECONDS: Final = 120.0
+"""An opening or installation may take so long. After a longer one, single units add little time."""
+SHOWN_PER_CORE: Final = 4
+"""Until then, a stall gives the job only so many units. Some of them wait, so it hires, and explains why."""
 
 
 @dataclass(slots=True)
@@ -53,6 +57,8 @@ class _FunctionState:
     ----------
     units
         The ids of its units that have not ended, apart from the shared ones with a long call.
+    patient_until
+        The time up to which a stall keeps calls in the line, if the function has no result yet.
     reach
         The most calls for a unit. It falls if units end early, because their other calls travel again.
     long_results, has_stalled
@@ -62,6 +68,7 @@ class _FunctionState:
     costs: CallCosts
     cores_per_call: int = 1
     units: set[bytes] = field(default_factory=set)
+    patient_until: float = field(default_factory=lambda: time.monotonic() + FIRST_RESULT_SECONDS)
     reach: int = FIRST_REACH
     long_results: int = 0
     has_stalled: bool = False
@@ -264,6 +271,9 @@ class Joiner:
             future.receive(result)
 
         def on_error(error: Exception) -> None:
+            # The calls in the line may fail likewise, and must not each wait anew for that.
+            if not isinstance(error, CancelledError):
+                self._functions[kind].patient_until = 0.0
             self.end(kind, unit_id)
             future.on_error(error)
 
@@ -323,11 +333,20 @@ class Joiner:
                 function = self._functions[self._line[0].unit.kind]
                 limit = STALL_SECONDS if function.costs.calls else FIRST_STALL_SECONDS
                 if time.monotonic() > self._progress_at + limit:
-                    function.has_stalled = True
-                    self.flush()
+                    self._relieve(function)
             self._is_watching = bool(self._line)
             if self._line:
                 self.later(STALL_SECONDS / 2, self._check_progress)
+
+    def _relieve(self, function: _FunctionState) -> None:
+        """Give the job the calls of a stalled line, or enough of them while a first result may still come."""
+        if function.costs.calls or time.monotonic() > function.patient_until:
+            function.has_stalled = True
+            self.flush()
+            return
+        wanted = SHOWN_PER_CORE * self._line[0].terms.at_once()
+        while self._line and len(function.units) < wanted:
+            self._send(self._line, 1)()
 
     def later(self, seconds: float, call: Callable[[], None]) -> None:
         """Run something in the job's thread for results, unless the job has ended by then."""
