@@ -2,7 +2,7 @@
 
 Each call is encoded as a unit of its own, with its own future. `joiner` holds such calls while all cores are
 busy, and decides how many leave together. `members` packs them, and `shared_unit` gives each its outcome.
-`noria.native.joined` has the format, and the machine's side.
+`own_unit` spares them a hash. `noria.native.joined` has the format, and the machine's side.
 
 A call is always in one place: in the joiner's line, in a shared unit, or in the job. It leaves a shared unit
 for another only if the machine says that it will not begin there, or if that unit is cancelled.
