@@ -2,19 +2,24 @@
 
 import threading
 from concurrent.futures import wait
+from types import SimpleNamespace
 
 import pytest
 
 from noria import NativeExecutor
+from noria.client.maps.call_costs import CallCosts
+from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.joining import joiner
 from noria.native.client.joining.joiner import SHOWN_PER_CORE
 from noria.native.client.local import LocalJob
+from noria.work.units.receipts import Status
 from tests.native.joining.programs import WAIT_SECONDS, until
 from tests.native.joining.settings import calls_seem_short as calls_seem_short
 
 pytestmark = pytest.mark.long
 
 CALLS = 40
+NOTE_COSTS = CallCosts.note
 
 
 class SlowStart:
@@ -78,3 +83,14 @@ def test_the_job_gets_all_calls_once_a_unit_has_failed(start):
     start.turns.release()
     assert wait(futures[:1], WAIT_SECONDS).done
     start.until_job_has(CALLS)
+
+
+@pytest.mark.parametrize(("seconds", "may_hold"), [([0.5, 0.001, 0.001] * 5, True), ([0.5] * 15, False)])
+def test_only_results_that_are_long_themselves_end_the_joining(start, monkeypatch, seconds, may_hold):
+    monkeypatch.setattr(CallCosts, "note", NOTE_COSTS)
+    function = start.joiner._functions["kind"] = joiner._FunctionState(CallCosts())
+    for each in seconds:
+        result = SimpleNamespace(fuel=each * FUEL_PER_CORE_SECOND, status=Status.OK, output=bytes(4))
+        start.joiner.note("kind", result, 1, b"")
+    assert not function.is_short
+    assert function.may_hold(2) == may_hold

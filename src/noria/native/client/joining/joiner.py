@@ -62,7 +62,7 @@ class _FunctionState:
     reach
         The most calls for a unit. It falls if units end early, because their other calls travel again.
     long_results, has_stalled
-        The results since it was last short, and whether its calls have waited in vain since then.
+        The long results since it was last short, and whether its calls have waited in vain since then.
     """
 
     costs: CallCosts
@@ -289,7 +289,10 @@ class Joiner:
         function = self._functions[kind]
         seconds = result.fuel / (function.cores_per_call * FUEL_PER_CORE_SECOND)
         function.costs.note(calls, seconds, len(result.output))
-        function.long_results = 0 if function.is_short else function.long_results + 1
+        if function.is_short:
+            function.long_results = 0
+        elif seconds > calls * SHORT_SECONDS:
+            function.long_results += 1
         function.has_stalled &= not function.is_short
         if is_cut or not is_plain(result.status, result.output, log) or has_raised(result.output[4:32]):
             function.reach = max(1, min(CALLS_MAX, function.reach // 2 + calls - 1))
