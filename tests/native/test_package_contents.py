@@ -132,7 +132,7 @@ def test_builds_travel_without_the_variables_that_old_miners_refuse(reinstall, t
     reinstall(2)
     orders = []
     start = Machine.start
-    with NativeExecutor.local(1, memory="256 MiB") as executor:
+    with NativeExecutor.local(1, memory="256 MiB", join=False) as executor:
         monkeypatch.setattr(Machine, "start", watched)
         # The backend then writes its orders as it does for miners.
         monkeypatch.setattr("noria.native.client.backend.LocalJob", Mock)
