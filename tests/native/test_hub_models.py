@@ -190,7 +190,9 @@ def test_the_hubs_library_loads_quietly_and_each_mistake_gets_one_hint(cache):
     download(cache)
 
     def hint(*names, **options):
-        (note,) = executor.submit(fetch, *names, **options).exception().__notes__
+        error = executor.submit(fetch, *names, **options).exception()
+        assert hasattr(error, "__notes__"), error
+        (note,) = error.__notes__
         return note
 
     def load_as_transformers(*optional):
