@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -14,6 +13,7 @@ import msgspec
 
 from noria.native.client.conda.recipes import EXPLICIT
 from noria.primitives.disk.files import write_atomically
+from noria.primitives.system import is_linux
 from noria.workflows.errors import RuleRefused
 from noria.workflows.listing import STATE
 
@@ -29,7 +29,7 @@ class _Record(msgspec.Struct, frozen=True):
 def activated_with(programs: Iterable[str]) -> Path | None:
     """Return the activated environment's folder if this machine starts one of the `programs` from there."""
     prefix = os.environ.get("CONDA_PREFIX")
-    if sys.platform != "linux" or not prefix or not Path(prefix, RECORDS).is_dir():
+    if not is_linux() or not prefix or not Path(prefix, RECORDS).is_dir():
         return None
     folders = {Path(found).parent for found in map(shutil.which, programs) if found}
     return Path(prefix) if Path(prefix, "bin") in folders else None
