@@ -33,7 +33,7 @@ async def start_chain(world: World, miners: int, **options) -> Chain:
     """Start a chain that pins the Python runtime, and put the models beneath its miners."""
     market.WorkerPool = Sandboxes
     native.Machine = Jails
-    native.Packages = lambda *_: None
+    native.Packages = lambda *_: SimpleNamespace(cache=None)
     native.find_gpus = lambda _: ()
     native.start_scripts = lambda *_: asyncio.sleep(0)
     # These two read the blocks of consensus, which is a model.
