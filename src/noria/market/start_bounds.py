@@ -5,7 +5,7 @@ waiting only while some call does not fit, and so only while at least that many 
 than its time limit allows. The wait therefore ends before the other calls' seconds, shared among the slots,
 are used up. This is the argument of Graham, "Bounds for certain multiprocessing anomalies", 1966.
 
-The bound is no promise, because fair turns let *new work* go first: any call that reaches a machine later,
+The bound is not a promise, as fair turns let *new work* go first: any call that reaches a machine later,
 even from a sweep that has begun. As with a promise, it also assumes that no machine rests or sleeps, that the
 job can pay, and that no call restarts or needs more than the usual time for its files and packages.
 """

@@ -103,7 +103,8 @@ class OpenJail:
 
     def _run_call(self, order: QueuedCall) -> tuple[Ended, bool]:
         call = order.call
-        jail, files = self.jail, self.files
+        jail = self.jail
+        files = self.files
         if call.command and not jail.has_program(name := call.command[0]) and not self.view.has_command(name):
             remedy = "the conda environment lacks it too, so add its package" if call.conda else HOW_TO_ADD
             raise MachineFailure(f"this machine has no command {name[:100]!r}: {remedy}")
@@ -123,7 +124,8 @@ class OpenJail:
 
     def _attempt(self, order: QueuedCall) -> tuple[Ended, bool]:
         call = order.call
-        jail, files = self.jail, self.files
+        jail = self.jail
+        files = self.files
         exchange = Exchange(jail, call, order.restarts.log, files.linked.link)
         storage_bytes = self.storage_bytes
         keeper = CheckpointKeeper(jail, call, storage_bytes, files.plan.files) if call.checkpoint else None
@@ -145,7 +147,10 @@ class OpenJail:
 
     def _exchange(self, order: QueuedCall, exchange: Exchange) -> tuple[Ended, bool]:
         call = order.call
-        lane, jail, watch, kills = self.lane, self.jail, self.watch, self.kills
+        lane = self.lane
+        jail = self.jail
+        watch = self.watch
+        kills = self.kills
 
         def tick() -> None:
             order.run.check()

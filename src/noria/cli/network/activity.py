@@ -78,7 +78,8 @@ def work_lines(jobs: Sequence[dict[str, Any]], *, with_reasons: bool = False) ->
                 age = format_duration(tally["seconds"])
                 yield f"  job {job['job']}: {count} {state}, {cores}, oldest {age}"
         for wait in job["waits"] if with_reasons else ():
-            latest_start, why = wait["latest_start"], wait["why_unknown"]
+            latest_start = wait["latest_start"]
+            why = wait["why_unknown"]
             text = describe_wait(wait["text"], latest_start, why, may_be_overtaken=wait["may_be_overtaken"])
             yield f"    {wait['count']:,} {text}"
 

@@ -232,7 +232,7 @@ class NetworkBackend:
         if (settled := unit.settled) is None:
             return
         slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
-        # A failure is no sample. It would start full chunks just before its error ends the map.
+        # Do not measure a failed call: full chunks would start just before its error ends the map.
         if not (sizer.is_sampling and (unit.exception() is not None or _has_raised(unit))):
             # Only the miner vouches for its time. Under the lot, smaller chunks mean more units and so more
             # miners, which would let colluders influence who runs the calls. Only the fuel counts there.

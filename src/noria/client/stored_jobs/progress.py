@@ -1,4 +1,4 @@
-"""A job's progress as people read it: a retry is no further unit, and a job whose calls all wait is waiting.
+"""Report a job's progress without its retries. A job counts as waiting if all its calls wait.
 
 The released JSON counts every attempt, and calls such a job ``running``. Only text and pages use this module.
 """

@@ -1,4 +1,4 @@
-"""A snapshot as people read it: a retry is no further unit, and a job whose calls all wait is waiting."""
+"""Report a snapshot without its retries. A job counts as waiting if all its calls wait."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class KnownWork:
         self._is_bounded = not (has_sandbox_units or has_overdue)
 
     def last_start_seconds(self) -> float | None:
-        """Return within how many seconds all the job's queued calls start; None if there is no bound."""
+        """Return the most seconds until the job's last queued call starts; None if there is no bound."""
         if not self._is_bounded:
             return None
         # A call does not wait for itself, and leaving out the shortest is right for each of them.

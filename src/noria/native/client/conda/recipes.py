@@ -76,7 +76,7 @@ class CondaRecipe:
 def read_text(path: Path) -> str:
     """Return a small file's text with plain line ends, or raise `RecipeError`."""
     try:
-        # Opening a pipe would wait for ever.
+        # Refuse a named pipe, because opening it would block.
         if path.exists() and not path.is_file():
             raise RecipeError("is no regular file: name an environment.yml or an explicit lock")
         with path.open("rb") as file:

@@ -256,7 +256,9 @@ class Joiner:
         """Learn from a call that is a unit of its own."""
         unit = call.unit
         # With the unit itself, the callbacks would form a cycle that keeps its input.
-        future, kind, unit_id = call.future, unit.kind, unit.unit_id
+        future = call.future
+        kind = unit.kind
+        unit_id = unit.unit_id
 
         def on_start() -> bool:
             self.note_progress()
