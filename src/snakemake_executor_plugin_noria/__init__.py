@@ -22,13 +22,15 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     labels: str | None = _text("Use only machines with all these labels.", "LABEL,...")
     connect: str | None = _text("The servers that rules may reach.", "HOST[:PORT],...")
     files: str | None = _text("Files and folders that every job gets beside its input.", "PATH,...")
+    without: str | None = _text("Folders and settings whose undeclared content jobs may miss.", "PATH,...")
     conda: str | None = _text("The environment's file or folder for rules without their own.", "PATH")
     packages: str | None = _text("Installed Python packages that jobs get beside the imported.", "NAME,...")
 
     def __post_init__(self) -> None:
         """Prepare Snakemake, which makes these settings only if the user has chosen this executor."""
-        from noria.workflows.reruns import count_environments
+        from noria.workflows.reruns import choose_common, count_environments
 
+        choose_common(self.conda)
         count_environments()
 
 

@@ -51,7 +51,7 @@ DIFFERING = """
         shell: "echo more >> $(echo terces | rev).txt; touch {output}"
     rule lists_hidden:
         output: "lists_hidden"
-        shell: "ls $(echo etavirp. | rev)/ > {output}"
+        shell: "ls $(echo etavirp. | rev)/keys > {output}"
     rule leaves_index:
         output: "reads.bam"
         shell: "echo reads > {output}; echo index > {output}.bai"
@@ -128,7 +128,7 @@ DIFFERING = """
 REASONS = {
     "reads": "it uses 'secret.txt', which it does not declare",
     "appends": "it uses 'secret.txt', which it does not declare",
-    "lists_hidden": "its command exited with status 2",
+    "lists_hidden": "it looks into '.private/keys'",
     "needs_index": "it uses 'reads.bam.bai', which",
     "needs_edit": "an earlier job has changed its input 'edited.txt'",
     "needs_table": "an earlier job has changed its input 'tables/a'",
@@ -151,7 +151,12 @@ REASONS = {
 
 @pytest.mark.long
 def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
-    files = {"edited.txt": "", "secret.txt": "content\n", ".private/key": "key\n", "../far/a.txt": "far\n"}
+    files = {
+        "edited.txt": "",
+        "secret.txt": "content\n",
+        ".private/keys/key": "key\n",
+        "../far/a.txt": "far\n",
+    }
     files |= {
         "tools/word.awk": 'BEGIN {print ENVIRON["RULE_WORD"]}',
         "store/.meta/index": "1",

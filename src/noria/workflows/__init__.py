@@ -8,7 +8,7 @@ only in a group. A *stand-in* is a file in the jail with the name, size and time
 
 Flow: `executor` takes a job from Snakemake's scheduler. `steps` turns its rules into commands, with `scripts`
 for those that have a script or a ``run:`` block. `inputs` chooses the files to send, and `listing` names the
-rest of the project. In the jail, `guest` lays the stand-ins of `stand_ins`, and runs the steps. The declared
+rest of the project. In the jail, `guest` lays `links` and `stand_ins`, and runs the steps. The declared
 outputs return, and Snakemake checks them as after a local job.
 
 Invariants:

@@ -43,7 +43,7 @@ def pin_file_of(prefix: Path) -> Path:
             msgspec.json.decode(one.read_bytes(), type=_Record) for one in prefix.glob(f"{RECORDS}/*.json")
         ]
     except (OSError, msgspec.MsgspecError) as error:
-        raise RuleRefused(f"the environment {prefix} has an unusable record ({error}): {remedy}") from None
+        raise RuleRefused(f"the environment {prefix} has an unusable record ({error}): {remedy}") from error
     if not records:
         raise RuleRefused(f"the folder {prefix} holds no conda packages: {remedy}")
     lines = sorted(f"{record.url}#{record.sha256 or record.md5 or ''}\n" for record in records)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -15,10 +16,10 @@ from noria.native.calls import KEPT_PATHS_MAX
 from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
-from noria.workflows.listing import LostFiles, is_inside, list_project
-from noria.workflows.orders import UNLISTED, JobOrder, Listed
+from noria.workflows.listing import ENTRIES_MAX, LostFiles, ProjectListing, is_inside, list_project
+from noria.workflows.orders import JobOrder
 from noria.workflows.reruns import environment_hash
-from noria.workflows.software import collation, environment_file
+from noria.workflows.software import collation, environment_file, home_settings
 from noria.workflows.sources import ProjectSources
 from noria.workflows.steps import output_name, plan_step, product_name
 from noria.workflows.variables import refuse_read, refuse_set
@@ -27,19 +28,24 @@ RUNNER_BYTES: Final = 256 << 20
 """A jail's own processes count towards a call's memory, but a rule's ``mem_mb`` does not allow for them."""
 GPU_RESOURCES: Final = ("gpu", "gpus", "nvidia_gpu")
 WHOLE: Final = "whole://"
+SEARCHES: Final = re.compile(
+    r"(?<![.\w])(find|du|tree|tar|rsync)\s|\b(walk|rglob|recursive)\b|\s-\w*R|grep +-\w*r"
+)
+"""Such code passes an unlisted folder by without entering it, so it is shown all folders whole."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobCall:
     """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`.
 
-    `guessed` has the undeclared paths that it gets because its code names them.
+    `guessed` has the undeclared paths that it gets because its code names them, and `sent` all that it gets.
     """
 
     options: dict[str, Any]
     order: JobOrder
     moved: list[tuple[str, Path]]
     guessed: set[str]
+    sent: set[str]
 
     def within(self, environment: Path | None) -> JobCall:
         """Return the call with an `environment`, unless it has its own."""
@@ -62,11 +68,22 @@ def _layers(job: Any) -> list[list[Any]]:
 class CallPlanner:
     """Plans the calls of one run, whose jobs get the `declared` variables and the `shared` paths.
 
-    `unlisted` collects the visible folders that jobs could not list. `sources` go to every job.
+    The user lets jobs run `without` some paths. `sources` go to every job.
     """
 
-    def __init__(self, dag: Any, declared: Collection[str], shared: Collection[str], lost: LostFiles) -> None:
-        self.unlisted: set[str] = set()
+    def __init__(
+        self,
+        dag: Any,
+        declared: Collection[str],
+        shared: Collection[str],
+        without: Collection[str],
+        lost: LostFiles,
+    ) -> None:
+        self._without = {normal_name(Path(name).expanduser()) for name in without}
+        self._settings = home_settings(self._without)
+        # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
+        self._umask = os.umask(0o077)
+        os.umask(self._umask)
         self._shared = {normal_name(name.removeprefix(WHOLE)) for name in shared}
         self._dag = dag
         self._declared = declared
@@ -79,7 +96,7 @@ class CallPlanner:
         """The job that makes each file, and whether the file is temporary."""
         self._written_folders: set[str] = set()
         self._note_products()
-        self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp())
+        self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp(), self._without)
 
     def plan(self, job: Any) -> JobCall:
         """Return a job's call, or raise `RuleRefused`."""
@@ -104,11 +121,6 @@ class CallPlanner:
         inputs |= {
             normal_name(file) for file in outputs if is_flagged(file, "update") and Path(file).exists()
         }
-        if edited := self._lost.outdated(inputs | self._shared):
-            raise RuleRefused(
-                f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
-                "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
-            )
         words = [word for each in planned.values() for word in each.words]
         sources = [name for each in planned.values() for name in each.sources]
         named = named_paths(words, sources, inputs, self._is_made)
@@ -119,12 +131,30 @@ class CallPlanner:
         sent = inputs | sendable(named, lambda name: name not in products and self._is_steady(name))
         # Such a rule sees only its input on this machine too.
         is_minimal = all(str(one.rule.shadow_depth).endswith("minimal") for one in members)
-        guessed = sent - inputs
+        codes = [*(each.code for each in planned.values()), *map(read_code, map(Path, named.code))]
+        named.listed.discard(".")
+        if any(map(SEARCHES.search, codes)):
+            named.listed.add(".")
+        listing = self._listing(named, sent, products, is_minimal=is_minimal)
+        declared = self._behind_links(listing, inputs)
+        if edited := self._lost.outdated(inputs | declared | self._shared):
+            raise RuleRefused(
+                f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
+                "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
+            )
+        guessed = set(filter(self._is_steady, self._behind_links(listing, sent - inputs))) - declared
+        sent = declared | guessed
+        # This comes last, because a link that a miner has reported must not choose a file to send.
         if not is_minimal:
+            self._lost.amend(listing, products)
             sent |= self._sources_beside(sent)
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in _layers(job)],
-            listing=[] if is_minimal else self._listing(named, sent, products),
+            listing=listing.rows,
+            links=listing.links,
+            detours=listing.detours,
+            settings=self._settings,
+            umask=self._umask,
             expected=sorted(named.outside - cached),
             collation=self._collation,
             has_conda=environment is not None,
@@ -137,7 +167,9 @@ class CallPlanner:
             "outputs": [*map(output_name, outputs), *logs],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
-        return JobCall(options, order, [(name, Path(name)) for name in sorted(moved)], guessed)
+        return JobCall(
+            options, order, [(name, Path(name)) for name in sorted(moved)], guessed, sent | self._shared
+        )
 
     def _sources_beside(self, sent: set[str]) -> set[str]:
         """Return the project's sources that a job does not get anyway."""
@@ -145,25 +177,33 @@ class CallPlanner:
         names = (name for name in self.sources.unchanged() if whole.isdisjoint(steps_of(name)))
         return set(filter(self._is_steady, names))
 
-    def _listing(self, named: NamedPaths, sent: set[str], products: set[str]) -> list[Listed]:
-        """Return the paths that a job lacks, or raise `RuleRefused` if it names an unlisted folder."""
-        whole = sent | self._shared
-        listing = self._lost.listing(products)
-        for row in list_project([*sent, *products, *named.listed], products, whole):
-            name, size, _, _ = row
-            if self._lost.is_removed(name):
-                continue
-            if size == UNLISTED and not whole.isdisjoint(map(str, (name, *Path(name).parents))):
-                continue
-            if size == UNLISTED and name in named.listed:
-                raise RuleRefused(
-                    f"it names the folder {name!r}, which has too many files to show without sending them: "
-                    "add that to the rule's input or to --noria-files, or make the rule local"
-                )
-            if size == UNLISTED and (name == "." or not is_hidden(name)):
-                self.unlisted.add(name)
-            listing.append(row)
+    def _listing(
+        self, named: NamedPaths, sent: set[str], products: set[str], *, is_minimal: bool
+    ) -> ProjectListing:
+        """Return what a job sees of the project, or raise `RuleRefused` if that is too much."""
+        if is_minimal:
+            files = {name: Path(name).stat() for name in sent if is_inside(name) and Path(name).is_file()}
+            return ProjectListing(
+                [(name, one.st_size, one.st_mode & 0o777, 0) for name, one in files.items()]
+            )
+        whole = _with_real_names(sent | self._shared | named.listed)
+        own = _with_real_names(products)
+        listing = list_project(whole | own | named.files, own, whole, self._without)
+        if listing.overflows:
+            raise RuleRefused(
+                f"the project has over {ENTRIES_MAX:,} files, such as those in {listing.overflows!r}: "
+                "name large folders in --noria-without, if rules declare all they need of them"
+            )
         return listing
+
+    def _behind_links(self, listing: ProjectListing, names: set[str]) -> set[str]:
+        """Return the paths to send for some names, so that the project's links lead to them."""
+        found = set()
+        for name in names:
+            target = listing.resolved(name)
+            # A link must not lift the ban on hidden files.
+            found.add(target if is_inside(target) and not is_hidden(target) else name)
+        return found
 
     def _note_products(self) -> None:
         """Learn what the jobs write. Only a checkpoint adds jobs."""
@@ -198,8 +238,14 @@ class CallPlanner:
     def _entry(self, name: str) -> str:
         """Return a path's entry in ``files=``. Only what a rule makes or names takes hidden files."""
         is_whole = is_inside(name) and (is_hidden(name) or (name in self._makers and os.path.isdir(name)))  # noqa: PTH112
+        # A miner may have made a link, and must not gain its target's hidden files by that.
+        is_whole &= not (self._is_made(name) and Path(name).is_symlink())
         # The dot keeps a name such as ``~a`` or ``hf://a`` literal.
         return WHOLE + name if is_whole else os.path.join(".", name)  # noqa: PTH118
+
+
+def _with_real_names(names: set[str]) -> set[str]:
+    return names | {normal_name(os.path.realpath(name)) for name in names}
 
 
 def _limits(job: Any) -> dict[str, Any]:

@@ -28,6 +28,7 @@ from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import run_job, some
 from noria.workflows.listing import LostFiles
 from noria.workflows.orders import JobReport
+from noria.workflows.reruns import common_hash, record_common
 from noria.workflows.results import (
     NO_MODULE,
     clear_products,
@@ -35,6 +36,7 @@ from noria.workflows.results import (
     lacked_programs,
     place_logs,
     reason_of,
+    restore_details,
     write_benchmark,
 )
 from noria.workflows.software import (
@@ -49,9 +51,11 @@ ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
 )
 """Outputs arrive on this disk, so Snakemake must check, protect and store them as it does a local job's."""
-UNLISTED_FOLDERS: Final = (
-    "jobs do not see all that lies in {names}, because the project has so many files. A rule that looks "
-    "there for an undeclared file may miss it: declare such files"
+SLOW_ENTRIES: Final = 4000
+"""So many stand-ins cost each job about half a second."""
+SLOW: Final = (
+    "each job takes longer, since it is shown {count:,} files. Name large folders in --noria-without, if "
+    "rules declare all they need of them"
 )
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 SOURCES: Final = "every job gets the project's small source files: {names}"
@@ -81,12 +85,15 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         try:
             self._common = common_environment(workflow.executor_settings.conda)
         except RuleRefused as error:
-            raise WorkflowError(f"Noria cannot start: {error}") from None
+            raise WorkflowError(f"Noria cannot start: {error}") from error
+        common_hash()
         self._activated: dict[str, Path] = {}
         """The activated environment's pin file for each rule that has missed one of its programs."""
         self._lost = LostFiles()
         declared = {*self._secrets, *locale_variables()}
-        self._planner = CallPlanner(self.dag, declared, _listed(workflow.executor_settings.files), self._lost)
+        shared = _listed(workflow.executor_settings.files)
+        without = _listed(workflow.executor_settings.without)
+        self._planner = CallPlanner(self.dag, declared, shared, without, self._lost)
         self._native: NativeExecutor | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
@@ -109,8 +116,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         except Exception as error:
             self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
             return
-        if names := sorted(self._planner.unlisted):
-            self._warn_once("", UNLISTED_FOLDERS.format(names=some(names)))
+        if (count := len(call.order["listing"])) > SLOW_ENTRIES:
+            self._warn_once("", SLOW.format(count=count))
 
     def shutdown(self) -> None:
         """Close the job. Snakemake has waited for all that it wants."""
@@ -135,7 +142,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 with lines_to(lambda line: self.logger.info(f"noria: {line}")):
                     self._native = _open(self.workflow, self._secrets)
             except (Error, OSError, ValueError) as error:
-                raise WorkflowError(f"Noria cannot start: {error}") from None
+                raise WorkflowError(f"Noria cannot start: {error}") from error
             if names := ", ".join(map(repr, sorted(self._guessed))):
                 self.logger.warning(f"noria: {SOURCES.format(names=names)}")
             # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
@@ -201,8 +208,14 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             ends += hints
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
-        measures, undeclared = msgspec.convert(future.result(), JobReport)
+        measures, undeclared, links, modes = msgspec.convert(future.result(), JobReport)
+        try:
+            restore_details(members, call.sent, links, modes)
+        except RuleRefused as refusal:
+            self._fail(info, f"{info.job.name} failed on Noria: {refusal}")
+            return
         for job, own in zip(members, measures, strict=True):
+            record_common(job)
             if job.benchmark:
                 write_benchmark(job, own)
         if not all(job.is_shadow for job in members) and (names := self._lost.add(undeclared)):

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import locale
 import os
+import re
 import resource
 import shlex
 import shutil
 import signal
+import stat
 import sys
 import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.orders import REMOVED, JobOrder, JobReport, Measure, RuleStep
+from noria.workflows.links import ProjectLinks
+from noria.workflows.orders import FOLDER, REMOVED, Change, JobOrder, JobReport, Measure, RuleStep
 from noria.workflows.stand_ins import StandIns
 
 OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
 """What programs write there is no result."""
+CLOCKED: Final = "/dev/shm"
+"""Links here note that they were followed, which those on a disk with ``noatime`` do not."""
 SHOWN_MAX: Final = 5
-UNDECLARED_MAX: Final = 1000
+UNDECLARED_MAX: Final = 20_000
 JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
 """This Python runs a ``run:`` block, whose bytecode fits no other."""
 PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
@@ -40,6 +45,21 @@ USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "
     "--noria-files. If another rule writes it, add it to that rule's output too"
 )
+ENTERED: Final = (
+    "it looks into {names}, which jobs do not get: add what it needs there to the rule's input, or make the "
+    "rule local. If that does not matter, name the folder in --noria-without"
+)
+SETTINGS: Final = (
+    "it reads your settings in {names}, which jobs do not get: move what matters into the rule, and name the "
+    "file in --noria-without"
+)
+DETOURED: Final = (
+    "it depends on where a link out of the project leads (see {names}), which differs on its machine: name "
+    "the link's target in the rule's input, or make the rule local"
+)
+READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
+READS_MODES: Final = re.compile(r"\b(tar|zip|rsync|stat|st_mode|W_OK|copy2|cp +-\w*[ap]|ls +-\w*l)|\s-w\s")
+"""Only for such code is it worth copying a large input, to give it its true mode."""
 ABSENT: Final = (
     "it names {names}, which its machine lacks: add that to the rule's input or to --noria-files, ask the "
     "owners to offer it with --native-path, or make the rule local"
@@ -58,27 +78,73 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     for name, path in moved:
         _put_back(name, path)
     _check_machine(order)
-    stand_ins = StandIns()
+    umask = os.umask(order["umask"])
+    try:
+        return _run_in_project(order, steps)
+    finally:
+        os.umask(umask)
+
+
+def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
+    products = [name for step in steps for name in step["products"]]
+    texts = [text for step in steps for text in step["commands"]]
+    texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
+    code = "\n".join(texts)
+    links = ProjectLinks(order["links"], order["detours"])
+    stand_ins = StandIns(CLOCKED)
+    made: dict[str, os.stat_result] = {}
     try:
         for step in steps:
             _prepare(step)
         os.makedirs(os.path.dirname(NOT_FOUND), exist_ok=True)
         Path(NOT_FOUND).write_bytes(b"")
+        links.lay_links()
         sent = _versions()
-        stand_ins.lay(order["listing"])
-        base = _variables(order["has_conda"])
-        try:
-            measures = [each for layer in order["layers"] for each in _run_layer(layer, base)]
-        finally:
-            # A step that has read a stand-in often fails, and this is then the true cause.
-            if used := stand_ins.used():
-                raise RuntimeError(USED.format(names=some(used))) from None
-            if lacked := sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())):
-                raise RuntimeError(LACKED.format(names=some(lacked))) from None
-        gone = [*stand_ins.gone(), *(name for name in sent if not os.path.lexists(name))]
+        links.lay_detours()
+        if links.taken and READS_LINKS.search(code):
+            raise RuntimeError(DETOURED.format(names=some(links.taken)))
+        listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
+        listing += [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
+        stand_ins.lay(listing, copies_shared=bool(READS_MODES.search(code)))
+        measures = _run_watched(order, stand_ins, links)
+        gone = links.names_of(stand_ins.gone()) + [name for name in sent if not os.path.lexists(name)]
+        made = _statuses(products)
+        if shown := links.shown_in(name for name, one in made.items() if stat.S_ISREG(one.st_mode)):
+            raise RuntimeError(DETOURED.format(names=some(shown)))
+        new_links = {name: links.text_of(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
     finally:
         stand_ins.remove()
-    return measures, _finish(steps, sent, gone)
+        links.undo(products, [name for name, one in made.items() if stat.S_ISLNK(one.st_mode)])
+    # These folders have only been made to hold something else.
+    holders = [*links.names_of(stand_ins.folders), *order["links"], *order["detours"], *products]
+    changes = _changes(steps, sent, gone, set(holders))
+    return measures, changes, new_links, _unusual_modes(made, order["umask"])
+
+
+def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> list[list[Measure]]:
+    """Run the steps. One that has missed something often fails, and that is then the true reason."""
+    base = _variables(order["has_conda"])
+    try:
+        measures = [each for layer in order["layers"] for each in _run_layer(layer, base)]
+    except RuntimeError as error:
+        if reason := _missed(order, stand_ins, links):
+            raise RuntimeError(reason) from error
+        raise
+    if reason := _missed(order, stand_ins, links):
+        raise RuntimeError(reason)
+    return measures
+
+
+def _missed(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> str:
+    used = links.names_of(stand_ins.used())
+    lacked = sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines()))
+    reasons = {
+        SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in used],
+        USED: used,
+        ENTERED: links.names_of(stand_ins.entered()),
+        LACKED: lacked,
+    }
+    return next((text.format(names=some(names)) for text, names in reasons.items() if names), "")
 
 
 def some(names: list[str]) -> str:
@@ -100,11 +166,11 @@ def _check_machine(order: JobOrder) -> None:
         before = locale.setlocale(locale.LC_COLLATE)
         try:
             locale.setlocale(locale.LC_COLLATE, collation)
-        except locale.Error:
+        except locale.Error as error:
             raise RuntimeError(
                 f"its machine lacks your locale {collation}, and so would sort differently: start Snakemake "
                 "with LC_ALL=C.UTF-8"
-            ) from None
+            ) from error
         locale.setlocale(locale.LC_COLLATE, before)
 
 
@@ -184,26 +250,51 @@ def _spawn(shell: str, command: str, variables: dict[str, str]) -> int:
     return os.posix_spawn(program, [program, "-c", command], variables, setsigdef=restored)
 
 
-def _versions() -> dict[str, tuple[int, int]]:
-    """Return the size and the time of each file below the working folder."""
+def _statuses(tops: list[str], skipped: tuple[str, ...] = ()) -> dict[str, os.stat_result]:
+    """Return the status of each path at or below the `tops`, without following a link."""
     found = {}
-    for folder, folders, files in os.walk("."):
-        folders[:] = [name for name in folders if name not in OWN_FOLDERS]
-        for name in files:
-            with suppress(OSError):
-                status = os.lstat(f"{folder}/{name}")
-                found[f"{folder}/{name}"[2:]] = status.st_size, status.st_mtime_ns
+    pending = list(tops)
+    while pending:
+        name = pending.pop()
+        with suppress(OSError):
+            found[name] = os.lstat(name)
+            if stat.S_ISDIR(found[name].st_mode):
+                pending += [
+                    f"{name}/{one}".removeprefix("./") for one in os.listdir(name) if one not in skipped
+                ]
     return found
 
 
-def _finish(
-    steps: list[RuleStep], sent: dict[str, tuple[int, int]], gone: list[str]
-) -> list[tuple[str, int]]:
-    """Return the undeclared files that the steps have written, or that are `gone`."""
+def _versions() -> dict[str, tuple[int, int]]:
+    """Return the size and the time of each path below the working folder. A folder has neither."""
+    return {
+        name: (FOLDER, 0) if stat.S_ISDIR(status.st_mode) else (status.st_size, status.st_mtime_ns)
+        for name, status in _statuses(["."], OWN_FOLDERS).items()
+    }
+
+
+def _unusual_modes(made: dict[str, os.stat_result], umask: int) -> dict[str, int]:
+    modes = {name: one.st_mode & 0o777 for name, one in made.items() if not stat.S_ISLNK(one.st_mode)}
+    return {name: mode for name, mode in modes.items() if mode not in (0o666 & ~umask, 0o777 & ~umask)}
+
+
+def _changes(
+    steps: list[RuleStep], sent: dict[str, tuple[int, int]], gone: list[str], laid: set[str]
+) -> list[Change]:
+    """Return the undeclared paths that the steps have written, or that are `gone`."""
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
     products = tuple(f"{name}/" for step in steps for name in step["products"])
-    written = [(name, version[0]) for name, version in _versions().items() if sent.get(name) != version]
-    written += [(name, REMOVED) for name in gone]
-    undeclared = [(name, size) for name, size in written if not f"{name}/".startswith(products)]
-    return undeclared[:UNDECLARED_MAX]
+    known = laid | {str(parent) for name in laid for parent in Path(name).parents}
+    changes: list[Change] = [(name, REMOVED, 0, "") for name in dict.fromkeys(gone)]
+    for name, version in _versions().items():
+        if sent.get(name) != version and not (version[0] == FOLDER and name in known):
+            text = os.readlink(name) if os.path.islink(name) else ""
+            changes.append((name, version[0], os.lstat(name).st_mode & 0o777, text))
+    changes = [change for change in changes if not f"{change[0]}/".startswith(products)]
+    if len(changes) > UNDECLARED_MAX:
+        raise RuntimeError(
+            f"it leaves over {UNDECLARED_MAX:,} undeclared files, which later rules miss: declare their "
+            "folder as an output, or write them to $TMPDIR"
+        )
+    return changes

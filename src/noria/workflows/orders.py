@@ -5,18 +5,20 @@ from __future__ import annotations
 from typing import TypeAlias, TypedDict
 
 Listed: TypeAlias = tuple[str, int, int, int]
-"""A path that is not sent, with its size, mode and time in ns. A folder has one of the two sizes below."""
+"""A path with its size, mode and time in ns. A folder has one of the two sizes below."""
 FOLDER = -1
 UNLISTED = -2
-"""A folder whose entries the listing leaves out."""
+"""A folder whose entries the listing leaves out. A job that enters it fails."""
 
 REMOVED = -3
-"""The size in a report of a file that a job has removed. No listing has it."""
+"""The size in a report of a path that a job has removed. No listing has it."""
 
+Change: TypeAlias = tuple[str, int, int, str]
+"""An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
-JobReport: TypeAlias = tuple[list[list[Measure]], list[tuple[str, int]]]
-"""The measures of each step, and the names and sizes of the undeclared files that the job has changed."""
+JobReport: TypeAlias = tuple[list[list[Measure]], list[Change], dict[str, str], dict[str, int]]
+"""The measures of each step, the undeclared changes, and the products' link texts and unusual modes."""
 
 
 class RuleStep(TypedDict):
@@ -45,6 +47,10 @@ class JobOrder(TypedDict):
         The steps. Those of one layer run at the same time.
     listing
         The project's paths. Each that the jail lacks gets a stand-in.
+    links, detours
+        The texts of the project's links, and the real targets of those that leave it.
+    settings
+        The names and sizes of the user's files of settings, from the home folder.
     expected
         Paths outside the project that the steps name, and that the user's machine has.
     collation
@@ -55,6 +61,10 @@ class JobOrder(TypedDict):
 
     layers: list[list[RuleStep]]
     listing: list[Listed]
+    links: dict[str, str]
+    detours: dict[str, str]
+    settings: dict[str, int]
+    umask: int
     expected: list[str]
     collation: str
     has_conda: bool

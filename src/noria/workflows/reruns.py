@@ -2,19 +2,26 @@
 
 Snakemake keeps a hash of each output's software, but leaves out the environments that it does not install.
 Here they count too, with Snakemake's own hash, so that a change of the executor reruns nothing.
+The file of ``--noria-conda`` has no such hash, so each output that it has served gets a record of its own.
 """
 
 from __future__ import annotations
 
+import hashlib
 import shutil
 from functools import cache
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from snakemake.deployment.conda import CondaEnvFileSpec, Env
 from snakemake.persistence import PersistenceBase
 
-from noria.workflows.software import PIN_SUFFIX, uses_conda
+from noria.workflows.errors import RuleRefused
+from noria.workflows.listing import STATE
+from noria.workflows.software import PIN_SUFFIX, common_environment, uses_conda
+
+_COMMON: list[str | None] = [None]
 
 
 class MinersEnvironment(Env):  # type: ignore[misc]
@@ -43,6 +50,51 @@ def count_environments() -> None:
         return original(persistence, software)
 
     PersistenceBase._software_stack_hash = software_stack_hash
+    has_changed = PersistenceBase._software_stack_changed
+
+    def software_stack_changed(persistence: Any, job: Any, file: Any = None) -> bool:
+        return bool(has_changed(persistence, job, file)) or _has_common_changed(job, file)
+
+    PersistenceBase._software_stack_changed = software_stack_changed
+
+
+def choose_common(setting: str | None) -> None:
+    """Note ``--noria-conda``, which a dry run does not give to its workflow."""
+    _COMMON[:] = [setting]
+    common_hash.cache_clear()
+
+
+@cache
+def common_hash() -> str:
+    """Return the hash that this file had when the run first asked for it; nothing without one."""
+    try:
+        file = common_environment(_COMMON[0])
+    except RuleRefused:
+        # The executor refuses to start, and says why.
+        return ""
+    return hashlib.sha256(file.read_bytes()).hexdigest() if file else ""
+
+
+def record_common(job: Any) -> None:
+    """Note whether that file has served a finished job's outputs."""
+    for record in map(_record_of, job.output):
+        if common_hash() and not environment_hash(job):
+            record.parent.mkdir(parents=True, exist_ok=True)
+            record.write_text(common_hash())
+        else:
+            record.unlink(missing_ok=True)
+
+
+def _has_common_changed(job: Any, file: Any) -> bool:
+    # Only a rule that is marked as local counts, since a dry run takes every rule for one.
+    if not common_hash() or job.rule.name in job.dag.workflow._localrules:
+        return False
+    record = _record_of(file)
+    return record.exists() and record.read_text() != common_hash()
+
+
+def _record_of(file: Any) -> Path:
+    return STATE / "common" / hashlib.sha256(bytes(Path(file))).hexdigest()
 
 
 def _stand_in(job: Any) -> SimpleNamespace | None:

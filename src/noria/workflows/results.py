@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence, Set
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,8 +13,12 @@ from snakemake.benchmark import BenchmarkRecord, write_benchmark_records
 from snakemake.io import is_flagged
 
 from noria.client.errors import MemoryLimitReached, OutOfFuel
+from noria.client.files.snapshot import steps_of
 from noria.market.requester.errors import BudgetSpent, NotFunded
+from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import LACKED
+from noria.workflows.inputs import normal_name
+from noria.workflows.listing import is_inside
 from noria.workflows.orders import Measure
 from noria.workflows.steps import product_name
 
@@ -39,6 +44,50 @@ async def clear_products(jobs: Sequence[Any]) -> None:
             if is_flagged(file, "update") and await file.exists():
                 job.dag.workflow.persistence.backup_output(Path(file))
             Path(file).parent.mkdir(parents=True, exist_ok=True)
+
+
+def restore_details(
+    jobs: Sequence[Any], sent: Set[str], links: Mapping[str, str], modes: Mapping[str, int]
+) -> None:
+    """Give the returned products the link texts and modes that a miner reports, or raise `RuleRefused`."""
+    products = {product_name(file) for job in jobs for file in (*job.output, *job.log)}
+    for name, text in links.items():
+        if _is_returned(name, products):
+            _restore_link(Path(name), text, sent)
+    for name, mode in modes.items():
+        if _is_returned(name, products) and not Path(name).is_symlink():
+            # No miner may open a path to all of this machine's users, or close it to its owner.
+            Path(name).chmod(mode & 0o775 | (0o500 if Path(name).is_dir() else 0o400))
+
+
+def _is_returned(name: str, products: Set[str]) -> bool:
+    """Return whether a path is a product, or lies in one without a link on the way."""
+    if "\0" in name or name != os.path.normpath(name) or not os.path.lexists(name):
+        return False
+    steps = steps_of(name)
+    top = next((index for index, step in enumerate(steps) if step in products), None)
+    return top is not None and not any(map(os.path.islink, steps[top:-1]))
+
+
+def _restore_link(path: Path, text: str, sent: Set[str]) -> None:
+    """Respell a link. It must lead where the checked one does, or to the sent file that it has copied."""
+    if path.is_symlink() and str(path.readlink()) == text:
+        return
+    named = os.path.normpath(path.parent.resolve() / text.replace("\0", ""))
+    real = os.path.realpath(named)
+    allowed = [path] if path.is_symlink() else list(map(Path, sent))
+    # A way through other places, or back out of a link, could lead elsewhere later.
+    is_direct = named == real or is_inside(normal_name(named)) or normal_name(named) in sent
+    is_plain = text.isprintable() and ".." not in text.lstrip("./").split("/")
+    if not (text and is_direct and is_plain and real in map(os.path.realpath, allowed)):
+        raise RuleRefused(
+            f"its output {str(path)!r} is a link to {text!r:.200}, which is no input or output: "
+            "declare that, or copy it"
+        )
+    status = path.lstat()
+    path.unlink()
+    path.symlink_to(text)
+    os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
 
 
 def write_benchmark(job: Any, measures: Sequence[Measure]) -> None:

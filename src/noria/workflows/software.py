@@ -5,6 +5,7 @@ from __future__ import annotations
 import locale
 import os
 import re
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +25,26 @@ IMPORT: Final = re.compile(r"^\s*(?:from\s+(\w+)|import\s+([\w., ]+))", re.MULTI
 MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+(\w+)")
 YAML_SUFFIXES: Final = [".yaml", ".yml"]
 PIN_SUFFIX: Final = ".linux-64.pin.txt"
+SETTINGS: Final = (
+    ".Rprofile",
+    ".Renviron",
+    ".config/matplotlib/matplotlibrc",
+    ".matplotlib/matplotlibrc",
+    ".julia/config/startup.jl",
+    ".octaverc",
+    ".gnuplot",
+    ".sqliterc",
+    ".duckdbrc",
+    ".jq",
+)
+"""The files in the home folder that common programs read unasked, and that can change their results."""
+
+
+def home_settings(without: Collection[str]) -> dict[str, int]:
+    """Return the sizes of the user's files of settings, except for those that jobs may run `without`."""
+    paths = {f"~/{name}": Path.home() / name for name in SETTINGS}
+    kept = {name: path for name, path in paths.items() if normal_name(path) not in without}
+    return {name: path.stat().st_size for name, path in kept.items() if os.path.isfile(path)}  # noqa: PTH113
 
 
 def uses_conda(workflow: Any) -> bool:

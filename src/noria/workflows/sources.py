@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
@@ -34,10 +34,12 @@ class ProjectSources:
     None `is_written` by a rule, or has changed since the run has `started`, in seconds since 1970.
     """
 
-    def __init__(self, is_written: Callable[[str], bool], started: float) -> None:
+    def __init__(
+        self, is_written: Callable[[str], bool], started: float, without: Collection[str] = ()
+    ) -> None:
         self._versions: dict[str, tuple[int, int]] = {}
         room = BYTES_MAX
-        for name, size, time_ns in _candidates():
+        for name, size, time_ns in _candidates(without):
             if len(self._versions) == FILES_MAX:
                 break
             is_product = any(map(is_written, steps_of(name)))
@@ -50,13 +52,13 @@ class ProjectSources:
         return [name for name, version in self._versions.items() if _version(name) == version]
 
 
-def _candidates() -> list[tuple[str, int, int]]:
+def _candidates(without: Collection[str]) -> list[tuple[str, int, int]]:
     if Path.home().resolve().is_relative_to(Path.cwd()):
         return []
     tracked = _tracked()
     rows = [
         (name, size, time_ns)
-        for name, size, _, time_ns in list_project((), (), set())
+        for name, size, _, time_ns in list_project((), (), set(), without).rows
         if 0 < size <= FILE_BYTES_MAX and not is_hidden(name) and (tracked is None or name in tracked)
     ]
     return sorted(rows, key=lambda row: (row[0].count("/"), row[1], row[0]))

@@ -1,0 +1,142 @@
+"""A job sees the project as it would on the user's machine, or fails and says why."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from noria.workflows import listing
+from tests.conftest import REPOSITORY
+from tests.native.conda.channel import Channel
+from tests.native.gpus.conftest import hardware as hardware
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, environment_for, project_with, snakemake, tree_of
+
+ALIKE = """
+    rule looks:
+        input: "made/link", "made/far", "made/whole", "made/fixed", "alias/a", "far", "kept"
+        output: "alias/seen"
+        shell:
+            "(find made data alias dangling far scratch -printf '%p %y %m\\\\n' | sort;"
+            "cat made/link made/far; find . -name main;"
+            "stat -c %N made/link made/whole dangling; stat -c %a kept; umask; date -d @0; test -d .git"
+            ") > {output}"
+    rule makes:
+        input: "alias/a", "far", "kept"
+        output: "made/link", "made/far", "made/whole", protected("made/fixed"), "made/copy"
+        shell:
+            "ln -s ../alias/a made/link; ln -s $(realpath far) made/far; ln -s $PWD/kept made/whole;"
+            "echo > made/fixed; cp -p kept made/copy; mkdir -p scratch/empty; ln -s empty scratch/link"
+"""
+DIFFERING = """
+    rule deep:
+        output: "deep"
+        shell: "test -e $(echo tig. | rev)/refs/main || true; touch {output}"
+    rule settings:
+        output: "settings"
+        shell: "(cat $(printenv HOME)/.Rprofile || true) > {output}"
+    rule target:
+        input: "far"
+        output: "target"
+        shell: "realpath {input} > {output}"
+    rule counts:
+        output: "counts"
+        shell: "ls $(echo ynam | rev) | wc -l > {output}"
+"""
+FILES = {
+    "data/a": "a\n",
+    "kept": "kept\n",
+    ".git/refs/main": "1",
+    "../far": "far\n",
+    "../home/.Rprofile": "1",
+}
+
+
+@pytest.fixture(autouse=True)
+def _jail():
+    require_jail()
+
+
+def linked_project(parent: Path, snakefile: str) -> Path:
+    folder = project_with(parent, snakefile, FILES)
+    for name, text in {"alias": folder / "data", "dangling": "nothing", "far": parent / "far"}.items():
+        (folder / name).symlink_to(text)
+    (folder / "kept").chmod(0o440)
+    return folder
+
+
+def test_links_modes_and_empty_folders_are_as_on_this_machine(tmp_path, request):
+    umask = os.umask(0o027)
+    request.addfinalizer(lambda: os.umask(umask))
+    trees = []
+    for words in ["--cores", "1"], IN_JAIL:
+        folder = linked_project(tmp_path, ALIKE)
+        done = snakemake(folder, *words, TZ="XYZ-3")
+        assert done.returncode == 0, done.stdout
+        trees.append({name: one for name, one in tree_of(folder).items() if not name.startswith("scratch")})
+        folder.rename(tmp_path / str(len(trees)))
+    assert trees[1] == trees[0]
+
+
+def test_what_cannot_be_shown_fails_until_the_user_accepts_it(tmp_path):
+    folder = linked_project(tmp_path, DIFFERING)
+    (folder / "many").mkdir()
+    for number in range(4100):
+        (folder / f"many/{number}").touch()
+    home = str(tmp_path / "home")
+    done = snakemake(folder, "deep", "settings", "target", "counts", *IN_JAIL, "--keep-going", HOME=home)
+    assert "deep failed on Noria: it looks into '.git/refs'" in done.stdout, done.stdout
+    assert "settings failed on Noria: it reads your settings in '~/.Rprofile'" in done.stdout
+    assert "target failed on Noria: it depends on where a link out of the project leads" in done.stdout
+    assert (folder / "counts").read_text() == "4100\n"
+    done = snakemake(folder, "deep", "settings", *IN_JAIL, "--noria-without=.git,~/.Rprofile,many", HOME=home)
+    assert done.returncode == 0, done.stdout
+
+
+def test_a_listing_names_the_folder_that_is_too_large(tmp_path, monkeypatch):
+    monkeypatch.chdir(project_with(tmp_path, "", {f"many/{number}": "" for number in range(9)}))
+    monkeypatch.setattr(listing, "ENTRIES_MAX", 5)
+    assert listing.list_project([], [], set()).overflows == "many"
+    assert not listing.list_project([], [], set(), ["many"]).overflows
+
+
+def test_a_changed_common_environment_reruns_but_another_executor_does_not(tmp_path):
+    rule = 'rule tool:\n    output: "made"\n    shell: "tool > {output}"\n'
+    folder = project_with(tmp_path, rule, {"all.yml": "channels: [tiny]\ndependencies: [tool]\n"})
+    words = *IN_JAIL, "--noria-conda", "all.yml"
+    with Channel(tmp_path) as channel:
+        channel.add("tool")
+        assert snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option).returncode == 0
+    assert "Nothing to be done" in snakemake(folder, *words).stdout
+    (folder / "all.yml").write_text("channels: [tiny]\ndependencies: [tool=1]\n")
+    assert "Nothing to be done" in snakemake(folder, "--cores", "1").stdout
+    assert "rule tool:" in snakemake(folder, *words, "--dry-run").stdout
+
+
+def test_a_rule_gets_its_gpu(tmp_path, hardware):
+    hardware.nvidia(0)
+    rules = f"""
+        from noria.native.gpus import devices
+        devices.ROOT = type(devices.ROOT)({str(hardware.root)!r})
+        rule looks:
+            output: "gpus{{n}}"
+            resources: gpu=lambda wildcards: int(wildcards.n)
+            shell: "find /dev -name 'nvidia?' > {{output}}"
+    """
+    folder = project_with(tmp_path, rules)
+    done = snakemake(folder, "gpus0", "gpus1", *IN_JAIL)
+    assert done.returncode == 0, done.stdout
+    assert [(folder / name).read_text() for name in ("gpus0", "gpus1")] == ["", "/dev/nvidia0\n"]
+
+
+def test_the_guides_slurm_array_runs(tmp_path):
+    page = (REPOSITORY / "docs/guide/workflows.md").read_text()
+    [commands] = re.findall(r"test_the_guides_slurm_array_runs -->\n```sh\n(.*?)```", page, re.DOTALL)
+    folder = project_with(tmp_path, "", {"job.sh": "echo $SLURM_ARRAY_TASK_ID > task-$SLURM_ARRAY_TASK_ID\n"})
+    variables = environment_for(folder) | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    local = commands.replace("--native", "--native --local")
+    subprocess.run(["sh", "-ec", local], cwd=folder, env=variables, check=True, timeout=120)
+    assert [path.read_text() for path in sorted(folder.glob("out/task-*"))] == ["1\n", "2\n", "3\n"]
