@@ -5,6 +5,7 @@ That would read the Snakefile again among other files, and could come to other p
 
 from __future__ import annotations
 
+import importlib
 import inspect
 import io
 import os
@@ -14,7 +15,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from types import CodeType, FunctionType, SimpleNamespace
+from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
 import cloudpickle
@@ -137,6 +138,9 @@ class _BlockPickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Copies a Snakefile's code, and of the workflow itself only the facts that blocks often read."""
 
     def reducer_override(self, value: object) -> Any:
+        # Cloudpickle knows only the exact type, but msprime and others put a subclass into `sys.modules`.
+        if isinstance(value, ModuleType) and sys.modules.get(value.__name__) is value:
+            return importlib.import_module, (value.__name__,)
         if isinstance(value, Workflow):
             return SimpleNamespace, (), {"basedir": value.basedir, "config": value.config}
         if type(value).__module__ in ("snakemake.rules", "snakemake.checkpoints", "snakemake.jobs"):

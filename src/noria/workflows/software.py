@@ -19,9 +19,9 @@ from noria.native.client.conda.solving import SolveTarget
 from noria.native.client.installed import providers
 from noria.workflows.activated import lasting_copy, pin_file_of
 from noria.workflows.errors import RuleRefused
+from noria.workflows.imports import imported_names
 from noria.workflows.inputs import normal_name, read_code, words_of
 
-IMPORT: Final = re.compile(r"^\s*(?:from\s+(\w+)|import\s+([\w., ]+))", re.MULTILINE)
 MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+(\w+)")
 YAML_SUFFIXES: Final = [".yaml", ".yml"]
 PIN_SUFFIX: Final = ".linux-64.pin.txt"
@@ -98,29 +98,22 @@ def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
 def imported_packages(workflow: Any) -> list[str]:
     """Return the installed modules that the workflow's Python scripts and ``run:`` blocks may import."""
     names: set[str] = set()
-    pending: list[Path] = []
+    sources: list[Path] = []
     for rule in workflow.rules:
         if workflow.is_local(rule):
             continue
         if rule.shellcmd:
             if not workflow.executor_settings.conda and not (uses_conda(workflow) and rule.conda_env):
                 names.update(MAIN_MODULE.findall(rule.shellcmd))
-                pending += _started_scripts(rule, workflow.dag)
+                sources += _started_scripts(rule, workflow.dag)
         elif rule.wrapper or str(rule.script).endswith(".py"):
             names.add("snakemake")
             if rule.script and not (uses_conda(workflow) and rule.conda_env):
-                pending.append(Path(rule.basedir.join(str(rule.script)).get_path_or_uri(secret_free=True)))
+                sources.append(Path(rule.basedir.join(str(rule.script)).get_path_or_uri(secret_free=True)))
         elif not rule.script and not rule.notebook:
             names.update(("snakemake", "cloudpickle"))
-            pending += [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
-    seen: set[Path] = set()
-    while pending:
-        path = pending.pop()
-        if path not in seen:
-            seen.add(path)
-            imported = _imports(read_code(path))
-            names |= imported
-            pending += filter(Path.is_file, (path.with_name(f"{name}.py") for name in imported))
+            sources += [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
+    names |= imported_names(sources)
     return sorted(name for name in names - {"noria"} if providers(name))
 
 
@@ -141,12 +134,6 @@ def _started_scripts(rule: Any, dag: Any) -> list[Path]:
         products = {normal_name(file) for job in dag.jobs for file in job.products()}
         names = {name for name in names if products.isdisjoint(map(str, (name, *Path(name).parents)))}
     return list(map(Path, filter(os.path.isfile, names)))
-
-
-def _imports(source: str) -> set[str]:
-    lists = (one or many for one, many in IMPORT.findall(source))
-    names = (re.split(r"[. ]", name.strip())[0] for text in lists for name in text.split(","))
-    return set(filter(str.isidentifier, names))
 
 
 def locale_variables() -> dict[str, str]:
