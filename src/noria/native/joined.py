@@ -38,7 +38,7 @@ OUTCOMES_BYTES_MAX: Final = 18 << 10
 OUTCOME_BYTES: Final = 16
 """What the encoding adds to one outcome, at most."""
 START_SECONDS: Final = 0.6
-"""No call begins after this time, which is twice that of a full unit."""
+"""No call begins after this time, which is twice that of a full unit. A call that takes it is *long*."""
 FETCH_SECONDS: Final = 2.0
 """A client has this long to fetch the first line, before the last call's prints may push it out."""
 LINE_START: Final = f"\n{JOINED_MARK}".encode()
@@ -72,9 +72,9 @@ class FurtherCall(msgspec.Struct, frozen=True, array_like=True):
 
 
 class EarlierOutcome(msgspec.Struct, frozen=True, array_like=True):
-    """The outcome of a call that has returned, and was not its unit's last."""
+    """The outcome of a call that has returned, and was not its unit's last. It pays for its time."""
 
-    milliseconds: Annotated[int, msgspec.Meta(ge=1, le=2**32)]
+    milliseconds: Annotated[int, msgspec.Meta(ge=0, le=2**32)]
     output: bytes
     log: bytes
 
@@ -142,7 +142,7 @@ class JoinedRun:
         self._further = further
         self._on_log = on_log
         self._fetch_seconds = 0 if is_local else FETCH_SECONDS
-        self._began = time.monotonic()
+        self._began = self._call_began = time.monotonic()
         self._earlier: list[EarlierOutcome] = []
         self._room = OUTCOMES_BYTES_MAX
         self._held = LogBuffer(2 * LOG_BYTES_MAX)
@@ -183,9 +183,9 @@ class JoinedRun:
                 self._on_log(0, self._line)
 
     def tick(self) -> None:
-        """Announce a call that runs too long for another to follow, and pass on its log."""
+        """Announce a long call, and pass on its log."""
         now = time.monotonic()
-        if now > self._began + START_SECONDS:
+        if now > self._call_began + START_SECONDS:
             self.announce()
         fits = len(self._line) + self._held.end <= LOG_BYTES_MAX
         if self._line and (fits or now >= self._announced_at + self._fetch_seconds):
@@ -215,6 +215,7 @@ class JoinedRun:
     def advance(self, ended: Ended, call: FurtherCall, folder: FolderSource | None) -> None:
         """Keep the present call's outcome, and go on to the next."""
         self._earlier.append(EarlierOutcome(max(1, ended.milliseconds), ended.output, ended.log))
+        self._call_began = time.monotonic()
         self._room -= _size(ended)
         self._held = LogBuffer(2 * LOG_BYTES_MAX)
         self.payload = memoryview(b"".join((self._first[: call.shared_bytes], call.own)))
@@ -224,6 +225,9 @@ class JoinedRun:
         """Return the unit's outcome. Its log ends with the usage of all calls, if the last has its own."""
         if self._line:
             self._pass_on()
+        if time.monotonic() > self._call_began + START_SECONDS:
+            # The client may have returned these calls as free, and the long one must not pay for them.
+            self._earlier = [msgspec.structs.replace(each, milliseconds=0) for each in self._earlier]
         log = pack_earlier(self._earlier) + last.log
         if not self._earlier:
             return replace(last, log=clip(log))

@@ -26,6 +26,8 @@ def act(number, what="", path=None):
     if what == "hang":
         print("hanging", flush=True)
         time.sleep(3600)
+    if what == "slow":
+        time.sleep(3)
     if what == "read":
         status = path.stat()
         # Noria would warn of a listing through `os`.

@@ -15,6 +15,9 @@ def compare(program, make_executor, folder, *, is_ordered):
     joined = run(program, make_executor, folder, join=True)
     _check(program, single)
     _check(program, joined)
+    if is_ordered:
+        _check_cancelled(program, single)
+        _check_cancelled(program, joined)
     expected = _facts(program, single, is_ordered)
     found = _facts(program, joined, is_ordered)
     differences = [
@@ -45,6 +48,13 @@ def _check(program, seen):
                 assert earlier[-1] == step.number
     drawn = [seen.calls[step.number]["value"] for step in program.steps if step.kind == "random"]
     assert len(set(drawn)) == len(drawn)
+
+
+def _check_cancelled(program, seen):
+    """Assert that no cancelled call has run. At a miner, a single one that is ordered ahead may have."""
+    asked = {step.number for step in program.steps if step.withdrawal == "cancel"}
+    have_run = {number for call in seen.calls.values() for number in call.get("in_jail", ())}
+    assert not [number for number in asked & have_run if seen.withdrawn[number]]
 
 
 def _facts(program, seen, is_ordered):

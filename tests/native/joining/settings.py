@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from noria.client.maps.call_costs import CallCosts
-from noria.native.client.joining.joiner import FIRST_REACH, Joiner
+from noria.native.client import grouping
 from tests.cli.command import NORIA, noria
 from tests.native.jails import require_jail
 
@@ -17,15 +17,9 @@ def calls_seem_short(monkeypatch):
     """Neither a slow machine nor a program's long and failing calls then keep the client from joining."""
     require_jail()
     note = CallCosts.note
-    learn = Joiner.note
-
-    def learn_no_caution(joiner, kind, *result, **how):
-        learn(joiner, kind, *result, **how)
-        joiner._functions[kind].reach = FIRST_REACH
-
-    monkeypatch.setattr(Joiner, "note", learn_no_caution)
+    monkeypatch.setattr(grouping, "CALLS_MAX", 8)
     monkeypatch.setattr(
-        CallCosts, "note", lambda costs, calls, _, *rest: note(costs, calls, calls / 1e3, *rest)
+        CallCosts, "note", lambda costs, calls, _, size, _places: note(costs, calls, calls / 1e3, size)
     )
 
 

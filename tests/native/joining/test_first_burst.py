@@ -9,9 +9,12 @@ import pytest
 from noria import NativeExecutor
 from noria.client.maps.call_costs import CallCosts
 from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.client.grouping import NETWORK_SECONDS, NativeGrouping
 from noria.native.client.joining import joiner
 from noria.native.client.joining.joiner import SHOWN_PER_CORE
 from noria.native.client.local import LocalJob
+from noria.native.outputs import pack_output
+from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status
 from tests.native.joining.programs import WAIT_SECONDS, until
 from tests.native.joining.settings import calls_seem_short as calls_seem_short
@@ -19,6 +22,7 @@ from tests.native.joining.settings import calls_seem_short as calls_seem_short
 pytestmark = pytest.mark.long
 
 CALLS = 40
+OUTPUT = pack_output(b"value", EMPTY_FOLDER)
 NOTE_COSTS = CallCosts.note
 
 
@@ -85,12 +89,24 @@ def test_the_job_gets_all_calls_once_a_unit_has_failed(start):
     start.until_job_has(CALLS)
 
 
+def test_a_unit_that_ends_early_makes_the_next_ones_smaller_for_a_while(monkeypatch):
+    monkeypatch.undo()
+    rules = NativeGrouping(NETWORK_SECONDS)
+    costs = CallCosts()
+    sizes = []
+    for is_full in [False, True] + [False] * 9:
+        rules.note(costs, 4, FUEL_PER_CORE_SECOND // 1000, 1, 0, is_full=is_full)
+        sizes.append(rules.joined(costs))
+    assert sizes[:2] == [64, 4]
+    assert sizes[-1] == 64 < rules.chunks(costs, 0, lambda: 1, 60).size()
+
+
 @pytest.mark.parametrize(("seconds", "may_hold"), [([0.5, 0.001, 0.001] * 5, True), ([0.5] * 15, False)])
 def test_only_results_that_are_long_themselves_end_the_joining(start, monkeypatch, seconds, may_hold):
     monkeypatch.setattr(CallCosts, "note", NOTE_COSTS)
     function = start.joiner._functions["kind"] = joiner._FunctionState(CallCosts())
     for each in seconds:
-        result = SimpleNamespace(fuel=each * FUEL_PER_CORE_SECOND, status=Status.OK, output=bytes(4))
+        result = SimpleNamespace(fuel=each * FUEL_PER_CORE_SECOND, status=Status.OK, output=OUTPUT)
         start.joiner.note("kind", result, 1, b"")
-    assert not function.is_short
+    assert start.joiner._size(function) == 1
     assert function.may_hold(2) == may_hold

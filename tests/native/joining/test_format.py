@@ -1,6 +1,7 @@
 """The form of joined calls, which neither side trusts."""
 
 import base64
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -49,7 +50,7 @@ def test_a_further_call_gets_no_file_outside_its_folder(path):
 
 
 @pytest.mark.parametrize(
-    "rows", [[[0, OUTPUT, b""]], [[1, OUTPUT, b""]] * 2, [[1, b"", b""]], {"a": 1}, [[1, b""]]]
+    "rows", [[[-1, OUTPUT, b""]], [[1, OUTPUT, b""]] * 2, [[1, b"", b""]], {"a": 1}, [[1, b""]]]
 )
 def test_invalid_outcomes_are_refused(rows):
     line = joined.LINE_START + base64.b64encode(msgspec.msgpack.encode(rows)) + b"\n"
@@ -72,6 +73,19 @@ def test_the_earlier_outcomes_survive_a_long_log_and_each_call_keeps_its_usage(m
     assert usage_in(without_last_usage(log)) == CallUsage(5, 2.0)
     assert without_usage(whole.log).startswith(b"yyy")
     assert without_reports(whole.log).startswith(b"yyy")
+
+
+def test_a_long_call_pays_only_for_its_own_time(monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr(joined, "time", clock)
+    run = run_of(pack_further([FURTHER]))
+    run.advance(Ended(Status.OK, OUTPUT, b"", 100), FURTHER, None)
+    clock.monotonic = lambda: 0.5
+    assert run.finish(Ended(Status.OK, OUTPUT, b"", 400), CALL).milliseconds == 500
+    clock.monotonic = lambda: 0.9
+    whole = run.finish(Ended(Status.OK, OUTPUT, b"", 800), CALL)
+    assert whole.milliseconds == 800
+    assert joined.split_earlier(whole.log, 2)[0] == [EarlierOutcome(0, OUTPUT, b"")]
 
 
 def test_a_flood_of_prints_waits_until_the_client_can_have_fetched_the_first_line(monkeypatch):

@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from noria import NativeExecutor
+from noria.client.receipt_files import verify_receipt
 from tests.compatibility.released_code import COMMIT_7, unpack_release
 from tests.native.joining.comparison import compare
 from tests.native.joining.programs import generate
@@ -41,6 +42,9 @@ def test_the_costs_of_the_futures_add_up_to_the_bill(tmp_path):
     for seen in runs:
         assert sum(future.cost for future in seen.futures.values()) == int(seen.stats.spent)
         assert sum(future.fuel for future in seen.futures.values()) == seen.stats.fuel
+        receipts = [future.receipt for future in seen.futures.values()]
+        assert all(verify_receipt(receipt.encode()).replicas for receipt in receipts)
+        assert sum(receipt.cost for receipt in receipts) == int(seen.stats.spent)
     assert runs[1].shared_calls >= 10
 
 

@@ -90,7 +90,7 @@ FORGERIES = {
     "no-base64": lambda outcomes: LINE_START + b"?!\n",
     "no-list": lambda outcomes: LINE_START + base64.b64encode(b"\xc1") + b"\n",
     "too-many": lambda outcomes: pack_earlier(outcomes[:1] * 70),
-    "no-time": each(lambda outcome: replace(outcome, milliseconds=0)),
+    "no-time": each(lambda outcome: replace(outcome, milliseconds=-1)),
     "no-output": each(lambda outcome: replace(outcome, output=b"")),
     "cut-output": each(lambda outcome: replace(outcome, output=outcome.output[:9])),
     "a-file": each(with_file),

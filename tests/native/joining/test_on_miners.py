@@ -1,11 +1,14 @@
 """Joined calls on a real node."""
 
+import queue
 import time
+from concurrent.futures import InvalidStateError
 
 import pytest
 
 from noria import NativeExecutor
 from noria.client.receipt_files import verify_receipt_file
+from noria.work.units.receipts import Status
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 from tests.native.joining import cases
@@ -37,10 +40,24 @@ def test_joined_calls_keep_their_outcomes_and_share_exactly_what_was_paid(execut
     while sum(place.done > 0 for place in executor.stats().places) < 2:
         list(executor.map(time.sleep, [0.05] * 8, chunksize=1, timeout=cases.WAIT))
     futures, _, _ = cases.own_outcomes(executor)
-    units = {future._known().unit_id: future._shared_result or future._known() for future in futures}
-    assert sum(future.cost for future in futures) == sum(unit.cost for unit in units.values()) > 0
-    joined = next(future for future in futures if future._shared_result)
+    receipts = [future.receipt for future in futures]
+    prices = {receipt.unit_id: receipt.replicas[0].price for receipt in receipts}
+    assert sum(future.cost for future in futures) == sum(prices.values()) > 0
+    assert [(one.cost, one.fuel) for one in receipts] == [(one.cost, one.fuel) for one in futures]
+    assert [at for at, receipt in enumerate(receipts) if receipt.status != Status.OK] == [20]
+    joined = next(future for future in futures if future.payment)
     joined.receipt.save(tmp_path / "receipt.json")
     assert verify_receipt_file(tmp_path / "receipt.json").replicas
     cases.own_files(executor)
-    cases.long_call(executor)
+    cases.prove_short(executor)
+    read = queue.SimpleQueue()
+    with executor._backend._joiner.lock:
+        for future in cases.submit_all(executor, {15: "slow"}):
+            future.add_done_callback(lambda ended: read.put(ended.receipt))
+    assert all(read.get(timeout=cases.WAIT).replicas for _ in range(60))
+    for future in cases.long_call(executor):
+        if future.cost:
+            assert future.receipt.replicas
+        else:
+            with pytest.raises(InvalidStateError, match="was free"):
+                future.receipt.save(tmp_path / "receipt.json")

@@ -6,6 +6,7 @@ import asyncio
 import os
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
+from concurrent.futures import CancelledError
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -93,6 +94,8 @@ class NativeSession:
                 attempt = self._outbox.next_order()
                 if attempt is None or len(orders) >= self._orders_max(attempt):
                     await has_orders.wait()
+                elif not self._may_order(attempt.unit.work):
+                    self._fail(attempt.unit, CancelledError())
                 elif not self._outbox.has_labels_for(attempt):
                     await self._check_labels(attempt)
                 elif await self._prepare(attempt):
@@ -101,6 +104,10 @@ class NativeSession:
                     orders.add(order)
         finally:
             await stop_tasks(orders)
+
+    def _may_order(self, work: WorkUnit) -> bool:
+        """Return whether a unit may leave. A miner of 0.7.0 would run one joined call, and not say so."""
+        return work.calls == 1 or (self._assignment.channel.abilities.is_current and work.may_repeat())
 
     def _orders_max(self, attempt: Attempt) -> int:
         # An upload could displace the inputs of an unanswered order. Orders may also overtake each other,

@@ -135,7 +135,8 @@ class NativePlacement:
             self._wait(unit, count, fitting, promised)
             if promised and not unit.attempts and all(_is_taken(each, promised) for each in usable):
                 self._without_room.add(likeness(unit))
-        elif chosen and not self._units.begin(unit):
+        # Joined calls cannot be withdrawn one by one, so they begin even if they are ordered ahead.
+        elif (chosen or unit.work.calls > 1) and not self._units.begin(unit):
             self._units.fail(unit, CancelledError())
         else:
             if unit.began_at is None:

@@ -1,4 +1,4 @@
-"""Decide which calls wait for each other, and how many share a unit."""
+"""Decide which calls wait for each other, and when they leave."""
 
 from __future__ import annotations
 
@@ -15,16 +15,15 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from noria.client.maps.call_costs import UNITS_REMEMBERED, CallCosts
-from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.market.call_usage import usage_in
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.client.grouping import NativeGrouping
 from noria.native.client.joining.members import JoinedCall, JoinTerms, packed_bytes
 from noria.native.client.joining.shared_unit import SharedUnit
 from noria.native.client.local import LocalJob
-from noria.native.joined import CALLS_MAX, SECTION_BYTES_MAX, FurtherCall, is_plain
+from noria.native.joined import SECTION_BYTES_MAX, FurtherCall, is_plain
 from noria.work.results.decode import has_raised
 from noria.work.units.receipts import Status
 
@@ -33,9 +32,6 @@ if TYPE_CHECKING:
     from noria.native.client.future import NativeFuture
     from noria.native.client.thread import NativeJobThread
 
-SHORT_SECONDS: Final = 0.05
-"""A unit costs about 15 ms, so a longer call gains little from sharing one."""
-FIRST_REACH: Final = 8
 UNITS_PER_CORE: Final = 2
 """One runs, and one waits at the miner, so that no core waits for the client."""
 HELD_MAX: Final = 4096
@@ -59,28 +55,21 @@ class _FunctionState:
         The ids of its units that have not ended, apart from the shared ones with a long call.
     patient_until
         The time up to which a stall keeps calls in the line, if the function has no result yet.
-    reach
-        The most calls for a unit. It falls if units end early, because their other calls travel again.
-    long_results, has_stalled
-        The long results since it was last short, and whether its calls have waited in vain since then.
+    lone_results, has_stalled
+        The units without room for two calls since it could last join, and whether its calls have waited in
+        vain since then.
     """
 
     costs: CallCosts
     cores_per_call: int = 1
     units: set[bytes] = field(default_factory=set)
     patient_until: float = field(default_factory=lambda: time.monotonic() + FIRST_RESULT_SECONDS)
-    reach: int = FIRST_REACH
-    long_results: int = 0
+    lone_results: int = 0
     has_stalled: bool = False
-
-    @property
-    def is_short(self) -> bool:
-        return self.costs.calls > 0 and self.costs.seconds <= SHORT_SECONDS
 
     def may_hold(self, at_once: int) -> bool:
         # The start of a jail, or one slow call, makes a function look long for a while.
-        may_be_short = self.long_results < UNITS_PER_CORE * at_once + UNITS_REMEMBERED
-        return self.reach > 1 and may_be_short and not self.has_stalled
+        return self.lone_results < UNITS_PER_CORE * at_once + UNITS_REMEMBERED and not self.has_stalled
 
 
 class Joiner:
@@ -88,7 +77,7 @@ class Joiner:
 
     It holds one *line* of like calls, and only while every core has a unit of their function. The end of such
     a unit sends the next, so the job stays open for them. Any other call first sends the whole line, so calls
-    reach the job in their order. A full unit takes `seconds`.
+    reach the job in their order.
 
     Attributes
     ----------
@@ -96,14 +85,14 @@ class Joiner:
         False once a miner has shown that it runs only one call of a unit, or sends no live logs.
     """
 
-    def __init__(self, job: NativeJobThread | LocalJob, calls: Submissions, seconds: float) -> None:
+    def __init__(self, job: NativeJobThread | LocalJob, calls: Submissions, grouping: NativeGrouping) -> None:
         self.job = job
         self.is_local = isinstance(job, LocalJob)
         self.is_on = True
         # Reentrant, because a finaliser may cancel a call while its thread holds the lock.
         self.lock = threading.RLock()
         self._calls = calls
-        self._seconds = seconds
+        self._grouping = grouping
         self._functions: dict[Hashable, _FunctionState] = {}
         self._line: deque[JoinedCall] = deque()
         self._key: object = None
@@ -178,7 +167,7 @@ class Joiner:
                 idle = at_once - len(function.units)
                 if len(function.units) >= UNITS_PER_CORE * at_once:
                     return
-                if idle <= 0 and len(self._line) < self._size(function, UNITS_PER_CORE * CALLS_MAX):
+                if idle <= 0 and len(self._line) < self._size(function):
                     return
                 self._send(self._line, self._size(function, len(self._line), max(1, idle)))()
 
@@ -192,6 +181,7 @@ class Joiner:
         """Send the calls that a shared unit has not begun, ahead of the waiting ones."""
         for call in calls:
             call.unit.is_next = True
+            call.future.wait_again()
         orders = self._divide(deque(calls), is_single=is_single)
         # There, the latest of such units goes first.
         for order in reversed(orders) if self.is_local else orders:
@@ -207,18 +197,8 @@ class Joiner:
             orders.append(self._send(line, size))
         return orders
 
-    def _size(self, function: _FunctionState, count: int, workers: int = 1) -> int:
-        if not (self.is_on and function.is_short):
-            return 1
-        sizer = ChunkSizer(
-            costs=function.costs,
-            count=count,
-            workers=lambda: workers,
-            chunks_per_worker=1,
-            seconds=self._seconds,
-            seconds_max=self._seconds,
-        )
-        return max(1, min(sizer.size(), function.reach))
+    def _size(self, function: _FunctionState, count: int = 0, workers: int = 1) -> int:
+        return self._grouping.joined(function.costs, count, workers) if self.is_on else 1
 
     def _send(self, line: deque[JoinedCall], size: int) -> Callable[[], None]:
         """Take the calls for one unit from a line, and return what gives that to the job."""
@@ -289,17 +269,15 @@ class Joiner:
     ) -> None:
         """Learn from a unit that has run so many calls, the last of them with this log."""
         function = self._functions[kind]
-        seconds = result.fuel / (function.cores_per_call * FUEL_PER_CORE_SECOND)
-        function.costs.note(calls, seconds, len(result.output))
-        if function.is_short:
-            function.long_results = 0
-        elif seconds > calls * SHORT_SECONDS:
-            function.long_results += 1
-        function.has_stalled &= not function.is_short
-        if is_cut or not is_plain(result.status, result.output, log) or has_raised(result.output[4:32]):
-            function.reach = max(1, min(CALLS_MAX, function.reach // 2 + calls - 1))
-        else:
-            function.reach = min(CALLS_MAX, function.reach + calls)
+        is_full = is_cut or not is_plain(result.status, result.output, log) or has_raised(result.output[4:32])
+        had_room = self._grouping.note(
+            function.costs, calls, result.fuel, function.cores_per_call, len(result.output), is_full=is_full
+        )
+        if self._size(function) > 1:
+            function.lone_results = 0
+            function.has_stalled = False
+        elif not had_room:
+            function.lone_results += 1
 
     def note_progress(self) -> None:
         """Record that a unit has begun or ended."""
@@ -330,7 +308,7 @@ class Joiner:
         if self._line and not self._is_watching:
             self._is_watching = True
             self.note_progress()
-            self.later(STALL_SECONDS / 2, self._check_progress)
+            self._later(STALL_SECONDS / 2, self._check_progress)
 
     def _check_progress(self) -> None:
         with self.lock:
@@ -341,7 +319,7 @@ class Joiner:
                     self._relieve(function)
             self._is_watching = bool(self._line)
             if self._line:
-                self.later(STALL_SECONDS / 2, self._check_progress)
+                self._later(STALL_SECONDS / 2, self._check_progress)
 
     def _relieve(self, function: _FunctionState) -> None:
         """Give the job the calls of a stalled line, or enough of them while a first result may still come."""
@@ -353,7 +331,7 @@ class Joiner:
         while self._line and len(function.units) < wanted:
             self._send(self._line, 1)()
 
-    def later(self, seconds: float, call: Callable[[], None]) -> None:
+    def _later(self, seconds: float, call: Callable[[], None]) -> None:
         """Run something in the job's thread for results, unless the job has ended by then."""
         timer = threading.Timer(seconds, self.job.deliver, [call])
         timer.daemon = True

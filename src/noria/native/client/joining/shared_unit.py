@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import time
-import weakref
-from collections.abc import Sequence
-from concurrent.futures import CancelledError
+from collections.abc import Callable, Sequence
+from concurrent.futures import CancelledError, Future
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from noria.client.network_futures import NetworkFuture
 from noria.market.call_usage import without_last_usage
@@ -26,17 +25,38 @@ from noria.work.units.logs import LOG_BYTES_MAX
 from noria.work.units.receipts import Status
 
 if TYPE_CHECKING:
-    from noria.native.client.future import NativeFuture
     from noria.native.client.joining.joiner import Joiner
 
-SILENT_SECONDS: Final = 10.0
-"""A stopped call may be the one that runs. A running unit that is silent for so long is stopped too."""
+
+@dataclass(slots=True, eq=False, repr=False)
+class _SharedWork(WorkUnit):
+    """A unit whose `payment` ends in the job's loop, so that a callback can wait for its receipt."""
+
+    payment: Future[VerifiedResult | None] = field(default_factory=Future, init=False)
+
+    def with_callbacks(
+        self,
+        *,
+        on_result: Callable[[VerifiedResult], None],
+        on_error: Callable[[Exception], None],
+        **others: Any,
+    ) -> WorkUnit:
+        def paid(result: VerifiedResult) -> None:
+            self.payment.set_result(result)
+            on_result(result)
+
+        def unpaid(error: Exception) -> None:
+            self.payment.set_result(None)
+            on_error(error)
+
+        return WorkUnit.with_callbacks(self, on_result=paid, on_error=unpaid, **others)
 
 
 class SharedUnit:
     """Orders calls as one unit. Its methods that complete futures run in the job's thread for results.
 
-    A call that returns before the unit has ended costs nothing, because only the last can still be stopped.
+    All its calls count as running before its order leaves, so none that is cancelled can run. A call that
+    returns ahead of a long one costs nothing, because that one can still be stopped.
 
     Attributes
     ----------
@@ -51,12 +71,10 @@ class SharedUnit:
         self._count = len(calls)
         self._is_announced = False
         self._began = time.monotonic()
-        self._settled: list[weakref.ref[NativeFuture[Any]]] = []
-        """The futures that have not waited for the unit's receipt."""
         first = calls[0].unit
         self._fuel_per_millisecond = calls[0].future.priced_cores * FUEL_PER_CORE_SECOND // 1000
         self.owner: NetworkFuture[None] = NetworkFuture(first.label, lambda _: None)
-        unit = self.owner.unit = WorkUnit(
+        unit = self.owner.unit = _SharedWork(
             PROGRAM,
             (*first.parts[:HEAD_PARTS], make_part(pack_further(further)), *first.parts[HEAD_PARTS:]),
             first.fuel_limit,
@@ -64,42 +82,37 @@ class SharedUnit:
             on_error=self._fail,
             on_start=self._begin,
             kind=first.kind,
+            calls=len(calls),
             is_next=first.is_next,
             label=f"one of {len(calls)} joined calls, from {first.label} on",
             folder=first.folder,
             wish=first.wish,
-            may_repeat=lambda: not self._is_announced,
+            may_repeat=self._is_whole,
             log=_SharedLog(self, [call.unit.log for call in calls]),
         )
         self._kind = unit.kind
+        self._payment = unit.payment
         ids = unit.unit_id, PROGRAM, unit.input_id, unit.fuel_limit
         self._unpaid = NativeResult(*ids, Status.OK, b"", 0, b"", (), False, Wei(0), 0, folder=unit.folder_id)
         self.owner.canceller = joiner.job.stop_unit
         for position, call in enumerate(calls):
             call.leave = partial(self._leave, position)
 
+    def _is_whole(self) -> bool:
+        """Return whether an order of the unit would run no call that has returned, or was given up."""
+        return len(self._calls) == self._count and not self._is_announced
+
     def _begin(self) -> bool:
         with self._joiner.lock:
-            if len(self._calls) < self._count:
-                # Only this machine's jail has surely not begun yet, so that the others can go without it.
-                if self._joiner.is_local:
-                    return False
-                self._joiner.later(SILENT_SECONDS, self._stop_if_silent)
             self._joiner.note_progress()
-            if first := self._calls.get(0):
-                first.future.begin()
-            return self.owner.begin()
+            # A finaliser may cancel a call during the loop.
+            calls = list(self._calls.values())
+            return self._is_whole() and all(call.future.begin() for call in calls) and self.owner.begin()
 
     def _leave(self, position: int) -> None:
-        """Give up a cancelled or stopped call. The others go on, so the unit ends only with the last."""
+        """Give up a cancelled or stopped call. The others may have run, so only the last ends the unit."""
         self._calls.pop(position, None)
         if not self._calls:
-            self.owner.stop()
-        elif self.owner.running() and len(self._calls) == self._count - 1:
-            self._joiner.later(SILENT_SECONDS, self._stop_if_silent)
-
-    def _stop_if_silent(self) -> None:
-        if self._calls and not self._is_announced:
             self.owner.stop()
 
     def _take(self, positions: range) -> dict[int, JoinedCall]:
@@ -141,12 +154,8 @@ class SharedUnit:
             self._hand_on(range(last + 1, self._count), is_single=True)
         if running is None:
             self.owner.stop()
-        else:
-            running.future.begin()
         free = replace(self._unpaid, seconds=time.monotonic() - self._began)
-        ended = {at: call for at, call in taken.items() if _begins(call)}
-        self._settled += [weakref.ref(call.future) for call in ended.values()]
-        _deliver([(call, _own_result(free, earlier[at])) for at, call in ended.items()], None)
+        self._deliver({call: _own_result(free, earlier[at]) for at, call in taken.items()})
 
     def _receive(self, result: VerifiedResult) -> None:
         assert isinstance(result, NativeResult)
@@ -165,28 +174,34 @@ class SharedUnit:
             self._joiner.note(self._kind, result, last + 1, log, is_cut=last + 1 < self._count)
             self._joiner.is_on &= found is not None
             self._hand_on(range(last + 1, self._count), is_single=False)
-        for reference in self._settled:
-            if (future := reference()) is not None:
-                future.share_receipt(result)
         owns = [_own_result(result, outcome) for outcome in earlier]
         owns.append(replace(result, log=without_last_usage(log) if earlier else log))
         weights = [outcome.milliseconds for outcome in earlier]
         weights.append(max(1, result.fuel // self._fuel_per_millisecond - sum(weights)))
-        paying = [at for at, call in taken.items() if _begins(call)]
-        fuels = _shares(result.fuel, [weights[at] for at in paying])
-        costs = _shares(result.cost, [weights[at] for at in paying])
-        if last not in paying:
+        fuels = _shares(result.fuel, [weights[at] for at in taken])
+        costs = _shares(result.cost, [weights[at] for at in taken])
+        if last not in taken:
             result.release()
-        shares = zip(paying, fuels, map(Wei, costs), strict=True)
-        _deliver([(taken[at], replace(owns[at], fuel=fuel, cost=cost)) for at, fuel, cost in shares], result)
+        shares = zip(taken, fuels, map(Wei, costs), strict=True)
+        self._deliver({taken[at]: replace(owns[at], fuel=fuel, cost=cost) for at, fuel, cost in shares})
+
+    def _deliver(self, results: dict[JoinedCall, NativeResult]) -> None:
+        """Complete futures in their order, even if a callback exits."""
+        with ExitStack() as stack:
+            for call, result in reversed(results.items()):
+                # This machine's jail signs nothing.
+                if not self._joiner.is_local:
+                    call.future.payment = self._payment
+                stack.callback(call.unit.on_result, result)
 
     def _fail(self, error: Exception) -> None:
         self.owner.unit = None
-        # These errors concern only some of the calls. An announced unit that loses its miner is cancelled.
+        # These errors concern only some of the calls. The job cancels a unit that it must not order.
         is_shared = not isinstance(error, CancelledError | ChunkUnavailable)
         with self._joiner.lock:
             failed = self._take(range(self._count if is_shared else 0))
-            self._hand_on(range(self._count), is_single=True)
+            # A unit that has not begun has only lost a cancelled call, so the others may join again.
+            self._hand_on(range(self._count), is_single=self.owner.running())
         with ExitStack() as stack:
             for call in reversed(failed.values()):
                 stack.callback(call.unit.on_error, error)
@@ -246,22 +261,6 @@ class _SharedLog:
             log.explain_delay(reason)
 
 
-def _begins(call: JoinedCall) -> bool:
-    """Mark a call as running, so that it takes its share. Complete the future of one that is cancelled."""
-    if call.future.begin():
-        return True
-    call.unit.on_error(CancelledError())
-    return False
-
-
-def _deliver(results: list[tuple[JoinedCall, NativeResult]], whole: NativeResult | None) -> None:
-    """Complete futures in their order, even if a callback exits."""
-    with ExitStack() as stack:
-        for call, result in reversed(results):
-            call.future.share_receipt(whole)
-            stack.callback(call.unit.on_result, result)
-
-
 def _own_result(whole: NativeResult, outcome: EarlierOutcome) -> NativeResult:
     return replace(
         whole, status=Status.OK, output=outcome.output, log=outcome.log, files=None, release=lambda: None
@@ -270,6 +269,6 @@ def _own_result(whole: NativeResult, outcome: EarlierOutcome) -> NativeResult:
 
 def _shares(total: int, weights: Sequence[int]) -> list[int]:
     """Divide a total in proportion. The last share gets what rounding leaves."""
-    whole = sum(weights)
+    whole = max(1, sum(weights))
     shares = [total * weight // whole for weight in weights[:-1]]
     return [*shares, total - sum(shares)] if weights else []
