@@ -1,9 +1,12 @@
 """Compares a program's joined calls with its single ones."""
 
+import re
+
 from tests.native.joining.acts import FAILING
 from tests.native.joining.programs import run, steady
 
 STATE = ("left", "in_process", "in_jail")
+UNSENT = re.compile(r"(?<=will not find )'[^']*'")
 
 
 def compare(program, make_executor, folder, *, is_ordered):
@@ -71,7 +74,8 @@ def _facts(program, seen, is_ordered):
                 # The guide says that a long log may lose more of its middle.
                 value = value[:10_000], value[-10_000:]
             facts[f"{name} of {step}"] = value
-    facts["warnings"] = seen.warnings
+    # A function warns once of unsent files, and names that of the call which has ended first.
+    facts["warnings"] = [each if is_ordered else UNSENT.sub("", each) for each in seen.warnings]
     for name in ("stdout", "stderr"):
         lines = steady(getattr(seen, name)).splitlines()
         # Which lines of a flood arrive from a miner is a matter of timing, for a single call too.
