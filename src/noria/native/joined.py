@@ -141,9 +141,11 @@ class JoinedRun:
         self.folder = self._first_folder = folder
         self._further = further
         self._on_log = on_log
+        self._is_local = is_local
         self._fetch_seconds = 0 if is_local else FETCH_SECONDS
         self._began = self._call_began = time.monotonic()
         self._earlier: list[EarlierOutcome] = []
+        self._latest: Ended | None = None
         self._room = OUTCOMES_BYTES_MAX
         self._held = LogBuffer(2 * LOG_BYTES_MAX)
         self._passed = 0
@@ -215,11 +217,23 @@ class JoinedRun:
     def advance(self, ended: Ended, call: FurtherCall, folder: FolderSource | None) -> None:
         """Keep the present call's outcome, and go on to the next."""
         self._earlier.append(EarlierOutcome(max(1, ended.milliseconds), ended.output, ended.log))
+        self._latest = ended
         self._call_began = time.monotonic()
         self._room -= _size(ended)
         self._held = LogBuffer(2 * LOG_BYTES_MAX)
         self.payload = memoryview(b"".join((self._first[: call.shared_bytes], call.own)))
         self.folder = folder
+
+    def finish_before(self, failure: BaseException, call: Call) -> Ended | BaseException:
+        """End with the previous call after a machine's `failure`, so that only the present one runs again.
+
+        The failure stays if there is no such call, or if the client may already have the earlier outcomes.
+        So it does for a client on the same machine, which repeats nothing.
+        """
+        if self._latest is None or self._line or self._is_local:
+            return failure
+        self._earlier.pop()
+        return self.finish(self._latest, call)
 
     def finish(self, last: Ended, call: Call) -> Ended:
         """Return the unit's outcome. Its log ends with the usage of all calls, if the last has its own."""

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor
+from noria.native.joined import JoinedRun
 from noria.native.lanes import OpenJail
+from noria.work.faults import NodeFault
 from tests.market.requester.fakes import PREVIOUS, TODAY
 from tests.native.fake_miners import Miner, Submitted, call_of, ended, native_job
 from tests.native.joining.programs import WAIT_SECONDS, until
@@ -73,6 +75,28 @@ def test_a_stop_in_a_silent_unit_repeats_no_neighbour(monkeypatch, seconds):
         assert all(future.result(WAIT_SECONDS) for future in futures)
         assert stopped.cancelled()
         assert runs.count <= CALLS
+
+
+@pytest.mark.long
+def test_a_miners_fault_in_a_later_call_repeats_no_neighbour(monkeypatch):
+    with warm_executor(1) as executor:
+        monkeypatch.setattr("noria.native.joined.START_SECONDS", WAIT_SECONDS)
+        of = JoinedRun.of
+        monkeypatch.setattr(JoinedRun, "of", lambda *given, is_local: of(*given, is_local=False))
+        runs = Runs(monkeypatch)
+        runs.gate.set()
+        run_call = OpenJail._run_call
+        faults = [NodeFault("the disk is full")]
+
+        def failing(jail, order):
+            if faults and order.joined is not None and len(order.joined._earlier) == 2:
+                raise faults.pop()
+            return run_call(jail, order)
+
+        monkeypatch.setattr(OpenJail, "_run_call", failing)
+        futures = submit_together(executor, {})
+        assert [future.result(WAIT_SECONDS)[0] for future in futures] == list(range(CALLS))
+        assert (faults, runs.count) == ([], CALLS)
 
 
 def write(number):
