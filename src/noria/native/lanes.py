@@ -86,6 +86,8 @@ class OpenJail:
 
     def run(self, order: QueuedCall) -> tuple[Ended, bool]:
         """Return a unit's result, and whether its jail can run another."""
+        self._check_command(order.call)
+        self.files.lay_out(order.folder, order.call, order.run.check)
         if (joined := order.joined) is None:
             return self._run_call(order)
         while True:
@@ -101,14 +103,16 @@ class OpenJail:
                 return joined.finish(ended, order.call), False
             joined.advance(ended, following, folder)
 
-    def _run_call(self, order: QueuedCall) -> tuple[Ended, bool]:
-        call = order.call
+    def _check_command(self, call: Call) -> None:
         jail = self.jail
-        files = self.files
         if call.command and not jail.has_program(name := call.command[0]) and not self.view.has_command(name):
             remedy = "the conda environment lacks it too, so add its package" if call.conda else HOW_TO_ADD
             raise MachineFailure(f"this machine has no command {name[:100]!r}: {remedy}")
-        files.lay_out(order.folder, call, order.run.check)
+
+    def _run_call(self, order: QueuedCall) -> tuple[Ended, bool]:
+        """Run a call whose files are laid out."""
+        jail = self.jail
+        files = self.files
         is_reusable = False
         try:
             ended, is_reusable = self._attempt(order)

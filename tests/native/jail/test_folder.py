@@ -83,6 +83,17 @@ def test_sent_files_are_ordinary_and_have_their_times(bench, tmp_path, monkeypat
         assert lines == [folder or "/job", str(seconds), *listed]
 
 
+def test_a_call_with_other_files_finds_the_folder_that_a_new_jail_would_give(bench, tmp_path):
+    look = f"find . -mindepth 1 -printf '%P %y %m\\n' | sort; find . -type d ! -newermt @{TIME}"
+    spoil = "find . -mindepth 1 -type d -exec touch {}/left \\; -exec touch -d @1 {} \\; -exec chmod 700 {} +"
+    for number, names in enumerate([("a/b/long-name", "a/c/1", "d/1"), ("a/b/2", "d"), ("a/b/3",), ("a",)]):
+        files = detailed(dict.fromkeys(names, b"x"), tmp_path / "in")
+        expected = bench.stdout(look, files=files, owner=f"new {number}")
+        assert bench.stdout(f"{look}; {spoil}", files=files, owner="warm") == expected
+        # Without anything to remove, the folders keep their old times until the next call.
+        bench.stdout("find . -mindepth 1 -type d -exec touch -d @1 {} +", files=files, owner="warm")
+
+
 @pytest.mark.parametrize("folder", ["", PROJECT], ids=["job", "mirror"])
 def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder):
     files = {"d/a": b"a", "b": b"b", "c": b"c", "plain": b"p", "run": b"r", "empty/": b""}

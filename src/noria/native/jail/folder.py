@@ -12,7 +12,7 @@ import os
 import re
 import stat
 import zlib
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice, pairwise
 
@@ -216,9 +216,9 @@ class WorkingFolder:
                 columns[index] = columns[index][0]
         return notes + columns
 
-    def clear(self) -> None:
-        """Leave only the intact files."""
-        for folder, names in self.given.kept_names(self._kept_folder).items():
+    def clear(self, needed: Iterable[str] = ()) -> None:
+        """Leave only the intact files, and the folders with the `needed` absolute paths."""
+        for folder, names in self.given.kept_names([self._kept_folder, *needed]).items():
             empty(folder, names)
 
     def name_of(self, path: str) -> str:
@@ -274,7 +274,12 @@ class WorkingFolder:
         self._has_details = plan["has_details"]
         if outdated := {path for path in self.given.intact if self._files.get(path) != earlier[path]}:
             self.given.intact -= outdated
-            self.clear()
+            # The files of a map often lie in one folder, which is slow to remove and to make again.
+            needed = [self._path_of(name).removesuffix("/") for name in self._folders]
+            self.clear(needed)
+            # They get the time that new ones would have.
+            for path in filter(os.path.isdir, needed):
+                os.utime(path)
 
     def _add_files(self, ask_for_links: Callable[[], None]) -> None:
         linked = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Hashable
-from typing import Final
+from typing import BinaryIO, Final
 
 from noria._core import MachineFailure
 from noria.native.calls import Call
@@ -39,6 +39,12 @@ class SentFiles:
         self._folder = EMPTY_FOLDER
         self._circles: Circles = {}
         self._has_real_bits = False
+        self._plan_file: BinaryIO | None = None
+
+    def close(self) -> None:
+        """Close the plan's file."""
+        if self._plan_file is not None:
+            self._plan_file.close()
 
     def lay_out(self, source: FolderSource | None, call: Call, check_stop: Callable[[], None]) -> None:
         """Replace the last call's files. `check_stop` is called often, and may raise.
@@ -71,10 +77,7 @@ class SentFiles:
             source, self._jail.files, check, self._folder, circles, self._circles
         )
         self.linked.replace(plan.linked, folder.chunk_bytes)
-        # ext4 would at once write a file to the disk that replaces an earlier content.
-        self._jail.plan.unlink(missing_ok=True)
-        self._jail.plan.write_bytes(plan.encode())
-        self._jail.plan.chmod(0o644)
+        self._write_plan(plan)
         self.plan = plan
         self._folder = folder
         self._circles = circles
@@ -89,6 +92,16 @@ class SentFiles:
         for entry in changed:
             self._storage.inputs.discard(entry, self._circles[entry])
         return CHANGED.format(changed[0].path[:100]) if changed else ""
+
+    def _write_plan(self, plan: FolderPlan) -> None:
+        if self._plan_file is None:
+            # It stays open. A new file for each call is slow, and a call's lease could delay an opening.
+            self._plan_file = self._jail.plan.open("xb")
+            self._jail.plan.chmod(0o644)
+        self._plan_file.seek(0)
+        self._plan_file.write(plan.encode())
+        # This comes last, because ext4 at once writes a file to the disk that has been emptied.
+        self._plan_file.truncate()
 
     def _check_paths(self, folder: Folder, call: Call) -> None:
         """Refuse a path that the node or the worker could not open, since that would pass for their fault."""
