@@ -124,7 +124,7 @@ def test_a_later_call_of_a_scientific_group_is_observed(science):
 def test_appended_steps_give_the_bytes_of_a_new_encoding(count, size):
     steps = tuple((container.IMPORT, "module", f"name_{number}") for number in range(count + 2))
     part = archive.pack_arguments(steps[:count], bytes(size))
-    extended = archive.append_steps(part, 7, lambda first: [*map(archive.pack_step, steps[first - 7 :])])
+    extended = archive.append_steps(part, 7, lambda first: steps[first - 7 :])
     assert extended == archive.pack_arguments(steps, bytes(size))
 
 

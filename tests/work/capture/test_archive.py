@@ -1,5 +1,7 @@
 """Reused steps leave the bytes of an input as they are, because unit ids and random bytes depend on these."""
 
+from contextlib import suppress
+
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -22,3 +24,21 @@ def test_packed_arguments_have_the_bytes_of_the_runtimes_own_encoding(steps, siz
     call = bytes(size)
     expected = container.pack_part(container.ARGUMENTS_TAG, tuple(steps), call)
     assert archive.pack_arguments(tuple(steps), call) == expected
+
+
+def outcome_of(parse, *arguments):
+    try:
+        return parse(*arguments)
+    except archive.MalformedArchive as error:
+        return str(error)
+
+
+@given(st.lists(STEPS, max_size=5), st.lists(STEPS, max_size=3), st.binary(max_size=3), st.integers(0, 300))
+@example([(container.GLOBAL, 5, "name", b"")], [], b"", 5)
+def test_a_part_that_is_not_decoded_again_reads_as_the_runtime_reads_it(steps, added, call, first):
+    parts = [archive.pack_arguments(tuple(steps), call)]
+    with suppress(archive.MalformedArchive):
+        parts.append(archive.append_steps(parts[0], first, lambda _: added))
+    for part in parts:
+        expected = outcome_of(container.parse_part, part, container.ARGUMENTS_TAG, first)
+        assert outcome_of(archive.parse_arguments, part, first) == expected

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import itertools
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -37,9 +39,9 @@ __all__ = [
     "join",
     "pack_arguments",
     "pack_function",
-    "pack_step",
     "pack_tail",
     "parse",
+    "parse_arguments",
 ]
 
 CACHED_BYTES_MAX: Final = 64 << 10
@@ -48,6 +50,8 @@ CACHED_STEPS_MAX: Final = 64
 """The calls of a map share most steps, such as those of guest code, which several passes pack again."""
 
 _cached_part: Final = lru_cache(maxsize=16)(container.pack_part)
+_recent: Final = deque[tuple[bytes, tuple[Step, ...], bytes]](maxlen=4)
+"""The latest small arguments parts with their steps and calls. A few threads may encode at once."""
 _VERSION: Final = encode(None).removesuffix(b"N")
 _BEFORE_COUNT: Final = container.pack_part(ARGUMENTS_TAG, (), b"").removesuffix(b"\0b\0")
 """How each arguments part begins. The number of its steps follows, then the steps, and then the call."""
@@ -101,34 +105,53 @@ def pack_arguments(steps: tuple[Step, ...], call: bytes) -> bytes:
     ArchiveTooLarge
         If there are more than `MAX_STEPS` steps, or the part does not fit in an archive.
     """
-    return _checked(ARGUMENTS_TAG, steps, call, MAX_ARCHIVE_BYTES - 12, "split the work into smaller units")
+    part = _checked(ARGUMENTS_TAG, steps, call, MAX_ARCHIVE_BYTES - 12, "split the work into smaller units")
+    _remember(part, steps, call)
+    return part
 
 
-def pack_step(step: Step) -> bytes:
-    """Encode a step for `append_steps`."""
+def parse_arguments(arguments: bytes, first: int) -> tuple[tuple[Step, ...], bytes]:
+    """Act like `container.parse_part`, but do not decode a part that has just been packed.
+
+    Up to six passes read a call with a folder, each from the bytes of the one before.
+    """
+    for part, steps, call in _recent.copy():
+        if part == arguments and not any(map(container.step_problem, steps, itertools.count(first))):
+            return steps, call
+    return container.parse_part(arguments, ARGUMENTS_TAG, first)
+
+
+def _remember(part: bytes, steps: tuple[Step, ...], call: bytes) -> None:
+    if len(part) < CACHED_BYTES_MAX:
+        _recent.append((part, steps, call))
+
+
+@lru_cache(maxsize=CACHED_STEPS_MAX)
+def _cached_step(step: Step) -> bytes:
     return encode(step).removeprefix(_VERSION)
 
 
-_cached_step: Final = lru_cache(maxsize=CACHED_STEPS_MAX)(pack_step)
-
-
-def append_steps(arguments: bytes, first: int, steps_from: Callable[[int], Sequence[bytes]]) -> bytes:
-    """Add encoded steps to an arguments part whose own are numbered from `first`.
+def append_steps(arguments: bytes, first: int, steps_from: Callable[[int], Sequence[Step]]) -> bytes:
+    """Add steps to an arguments part whose own are numbered from `first`.
 
     `steps_from` gets the next number. Encoding the whole part again would double the time of a ``submit``.
     """
-    count = 0
+    steps: tuple[Step, ...] = ()
     start = end = len(_BEFORE_COUNT) + 1
     if arguments[len(_BEFORE_COUNT)]:
-        steps, call = container.parse_part(arguments, ARGUMENTS_TAG, first)
-        count = len(steps)
-        start = len(_BEFORE_COUNT + _varint(count))
+        steps, call = parse_arguments(arguments, first)
+        start = len(_BEFORE_COUNT + _varint(len(steps)))
         end = len(arguments) - len(call) - len(b"b" + _varint(len(call)))
+    count = len(steps)
     added = steps_from(first + count)
     if count + len(added) > MAX_STEPS:
         raise ArchiveTooLarge(f"{count} functions and classes in the arguments; split the work")
     view = memoryview(arguments)
-    return b"".join((_BEFORE_COUNT, _varint(count + len(added)), view[start:end], *added, view[end:]))
+    packed = map(_cached_step, added)
+    part = b"".join((_BEFORE_COUNT, _varint(count + len(added)), view[start:end], *packed, view[end:]))
+    if steps:
+        _remember(part, (*steps, *added), call)
+    return part
 
 
 def _varint(number: int) -> bytes:

@@ -15,10 +15,11 @@ from dataclasses import replace
 from functools import cache, lru_cache
 from typing import Final
 
+from noria.work.capture import archive
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
-from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG
+from noria.work.guest.container import FUNCTION_TAG, Step
 from noria.work.preludes.bytecode import executing, packed, pickled, storing, stub
 from noria.work.preludes.results_text import results_text
 from noria.work.science_guest import layout
@@ -38,10 +39,10 @@ def with_compiled_extension(call: Call, *, has_folder: bool = False) -> Call:
     if not _has_extension(last):
         return call
     if call.runtime == STANDARD.runtime:
-        last = _part(last, ARGUMENTS_TAG, call.code.steps, program)
+        last = _arguments(last, call.code.steps, program)
     else:
         tail = layout._parse_tail(last[:-4])
-        parts = tuple(_part(part, ARGUMENTS_TAG, call.code.steps, program) for part in tail.calls)
+        parts = tuple(_arguments(part, call.code.steps, program) for part in tail.calls)
         last = layout.pack_tail(tail._replace(calls=parts))
     return replace(call, pieces=(head, *buffers, last))
 
@@ -61,21 +62,27 @@ def _has_extension(piece: bytes) -> bool:
 
 @lru_cache(maxsize=4)
 def _head(head: bytes, program: bytes) -> bytes:
-    function = _part(head[12 : 12 + int.from_bytes(head[8:12])], FUNCTION_TAG, 0, program)
+    steps, entry = container.parse_part(head[12 : 12 + int.from_bytes(head[8:12])], FUNCTION_TAG)
+    function = container.pack_part(FUNCTION_TAG, _compiled(steps, 0, program), entry)
     return layout.pack_head(function) if head.startswith(layout.MAGIC) else container.join(function, b"")
 
 
-def _part(part: bytes, tag: str, first: int, program: bytes) -> bytes:
-    steps, last = container.parse_part(part, tag, first)
+def _arguments(part: bytes, first: int, program: bytes) -> bytes:
+    steps, call = archive.parse_arguments(part, first)
+    compiled = _compiled(steps, first, program)
+    return part if compiled is steps else archive.pack_arguments(compiled, call)
+
+
+def _compiled(steps: tuple[Step, ...], first: int, program: bytes) -> tuple[Step, ...]:
     for at, step in enumerate(steps[:-1]):
         is_named = step[0] == container.FUNCTION and step[2] == "extend"
         if is_named and steps[at + 1] == _call(first + at, results_text()):
             # Returned pickles name code by its step, so this one must give an object that no result holds.
             loading = (container.IMPORT, "pickle", "loads.__call__"), _call(first + at, program + pickle.STOP)
-            return container.pack_part(tag, (*steps[:at], *loading, *steps[at + 2 :]), last)
-    return part
+            return *steps[:at], *loading, *steps[at + 2 :]
+    return steps
 
 
 @lru_cache(maxsize=16)
-def _call(callee: int, argument: bytes) -> container.Step:
+def _call(callee: int, argument: bytes) -> Step:
     return container.CALL, encode_with_refs((StepRef(callee), (argument,), {}))

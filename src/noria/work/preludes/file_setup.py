@@ -77,7 +77,7 @@ def file_helpers(setup: FileSetup = PLAIN) -> bytes:
 
 def _part(function: bytes, arguments: bytes, setup: FileSetup) -> bytes:
     first = _step_count(function)
-    steps, call = container.parse_part(arguments, container.ARGUMENTS_TAG, first)
+    steps, call = archive.parse_arguments(arguments, first)
     if setup.reports and (observing := lookup_installation(first + len(steps)))[0] not in steps:
         steps += observing
     more = _installation(first + len(steps), setup)

@@ -12,9 +12,10 @@ from functools import lru_cache
 from typing import Final
 
 from noria.primitives.syntax import parse_quietly
+from noria.work.capture import archive
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
-from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
+from noria.work.guest.container import FUNCTION_TAG, Step
 from noria.work.preludes.bytecode import assigning, call_steps, installing, module_steps, packed, pickled
 from noria.work.preludes.patch_code import FOLDER
 from noria.work.science_guest import layout
@@ -64,7 +65,7 @@ class GapWatcher:
         parts = (last,) if call.runtime == STANDARD.runtime else layout._parse_tail(last[:-4]).calls
         subjects: set[str] = set()
         for part in parts:
-            steps = container.parse_part(part, ARGUMENTS_TAG, self._first)[0]
+            steps = archive.parse_arguments(part, self._first)[0]
             subjects |= _subjects(steps, self._helpers | _helper_modules(steps, self._first))
         return subjects
 

@@ -24,7 +24,7 @@ from typing import Any, Final
 from noria.work import science_forms
 from noria.work.capture import archive
 from noria.work.capture.buffers import GROUP_BUFFER_MIN, WRAPPER_VALUES_MAX
-from noria.work.guest.container import ARGUMENTS_TAG, parse_part
+from noria.work.guest.container import ARGUMENTS_TAG, Step, parse_part
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.preludes.bytecode import call_steps, packed, pickled
 from noria.work.science_patches.intent import marks
@@ -100,10 +100,10 @@ def _is_small_array(value: Any) -> bool:
 
 
 @lru_cache(maxsize=16)
-def _loop_steps(guests: tuple[str, ...], first: int) -> tuple[bytes, ...]:
+def _loop_steps(guests: tuple[str, ...], first: int) -> tuple[Step, ...]:
     # This pickle runs `exec(marshal.loads(zlib.decompress(code)), names)` for each guest. The names belong to
     # no module of the steps, whose code the observers would take for the user's.
     names = b"}p0\nV__name__\nVnoria_groups\ns"
     template = b"cbuiltins\nexec\n(cmarshal\nloads\n(czlib\ndecompress\n(%btRtRg0\ntR"
     program = b"".join([names, *(template % pickled(packed(guest)) for guest in guests), pickle.STOP])
-    return tuple(map(archive.pack_step, call_steps(first, "pickle", "loads", program)))
+    return call_steps(first, "pickle", "loads", program)

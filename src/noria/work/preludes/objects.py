@@ -15,7 +15,7 @@ from noria.work.capture import archive
 from noria.work.carried import object_guest
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
-from noria.work.guest.container import ARGUMENTS_TAG, parse_raised
+from noria.work.guest.container import parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.kinds import HINTS
 from noria.work.preludes.bytecode import call_steps, executing, module_steps, packed
@@ -95,7 +95,7 @@ def with_pickles(call: Call, other_bytes: int = 0) -> Call:
 def _part(call: Call, arguments: bytes, position: int) -> bytes:
     """Return the arguments part of one call with the steps. Only a unit's first call installs the code."""
     first = call.code.steps
-    steps, values = container.parse_part(arguments, ARGUMENTS_TAG, first)
+    steps, values = archive.parse_arguments(arguments, first)
     if position == 0:
         is_strict = any(map(object_guest.is_lossy, call.classes.values()))
         steps += _installation(first + len(steps), tuple(call.code.function), is_strict=is_strict)

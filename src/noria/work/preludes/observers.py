@@ -47,8 +47,8 @@ def observed(call: Call, subjects: frozenset[str]) -> Call:
 
 
 @lru_cache(maxsize=64)
-def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[bytes, ...]:
-    """Encode one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
+def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[Step, ...]:
+    """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
     modules, has_initializer, subjects = observation
     steps: tuple[Step, ...] = ()
     if modules and installs:
@@ -57,4 +57,4 @@ def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[by
         steps += changed_globals.watching(first + len(steps), modules, has_initializer)
     if subjects and installs:
         steps += gaps.installation(first + len(steps), " ".join(sorted(subjects)))
-    return tuple(map(archive.pack_step, steps))
+    return steps
