@@ -84,6 +84,9 @@ def without_details(entries: Iterable[Entry], name: str) -> list[Entry]:
 
 
 def _parse(manifest: bytes) -> Folder:
+    # Most calls write no file, and each result is read several times.
+    if manifest == EMPTY_FOLDER.manifest:
+        return EMPTY_FOLDER
     try:
         return Folder.parse(manifest, bytes_max=FOLDER_BYTES_MAX)
     except InvalidFolder as error:
