@@ -191,7 +191,7 @@ docs: $(STAMPS)/extension $(STAMPS)/docs ## Build the manual's site in build/doc
 	@echo "To read it: $(BIN)/python -m http.server --bind 127.0.0.1 --directory build/docs/site"
 
 bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
-	@for file in $$(grep -l '^if __name__ ==' benchmarks/{compute,chain,networks}/*.py); do \
+	@for file in $$(grep -l '^if __name__ ==' benchmarks/{compute,chain,children,networks}/*.py); do \
 		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
@@ -228,7 +228,7 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/i
 	$(call say,python-science in an enclave)
 	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
 	$(call say,Large data and written files between the previous release and this version)
-	@$(BIN)/python -m pytest -q -m conformance tests/compatibility/test_previous_peers.py
+	@$(BIN)/python -m pytest -q -m conformance tests/compatibility/peers/test_previous_peers.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 	@$(MAKE) real-clusters
@@ -249,7 +249,7 @@ real-pools: build tools science postgres $(STAMPS)/real-pools ## Run programs on
 	$(call say,R from conda-forge)
 	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/conformance/test_r.py
 	$(call say,The tests that need Numba$(comma) h5py or loguru)
-	@$(POOLS_VENV)/bin/python -m pytest -q -rfEs tests/native/test_wrappers.py tests/client/files/test_references.py \
+	@$(POOLS_VENV)/bin/python -m pytest -q -rfEs tests/native/image/test_wrappers.py tests/client/files/test_references.py \
 		tests/client/logs/test_handlers.py
 	$(call say,PyTorch$(comma) transformers and sentence-transformers)
 	@scripts/fetch-models torch

@@ -25,10 +25,10 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
+from benchmarks.baselines.dask_peer import local_client, stay_local
+from benchmarks.baselines.peers import CPYTHON, run_anvil, run_noria
 from benchmarks.compute.market import TURNS, network, pool_seconds
-from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.first_result import new_network_seconds
-from benchmarks.peers import CPYTHON, run_anvil, run_noria
 from benchmarks.report import machine
 from benchmarks.targets import alternate, take_turns
 from benchmarks.tasks import timed, trivial
@@ -39,7 +39,7 @@ NODES: Final = 4
 CORES: Final = os.cpu_count()
 BUDGET: Final = "500 NOR"
 NEW_CLUSTER: Final = f"""
-from benchmarks.dask_peer import local_client, stay_local
+from benchmarks.baselines.dask_peer import local_client, stay_local
 
 stay_local()
 if __name__ == "__main__":
@@ -225,7 +225,7 @@ class Rows:
     def transfers(self) -> Rounds:
         """Mining at intervals is anvil's fastest way. Each round has a new node."""
         from benchmarks.chain.rpc_throughput import FULL, INTERVAL, QUICK, Runner, run_pruned_anvil
-        from benchmarks.submission import measure
+        from benchmarks.rpc.submission import measure
 
         def rate(run_node: Runner) -> float:
             with run_node(INTERVAL) as node:
@@ -239,7 +239,7 @@ class Rows:
 
     def hardhat(self) -> Rounds:
         from benchmarks.chain.dev_suite import suite_seconds
-        from benchmarks.tools import CHAIN_OPTIONS, Project
+        from benchmarks.rpc.tools import CHAIN_OPTIONS, Project
 
         def seconds(run_node: Any) -> float:
             with run_node(CHAIN_OPTIONS) as node:
@@ -250,13 +250,13 @@ class Rows:
 
     def children(self) -> Rounds:
         """Gas does not depend on the machine, so this row and the next need only one round."""
-        from benchmarks.chain.simulated_children import GAS_PER_SECOND, MAIN_RATE, ORDINARY, simulate
+        from benchmarks.children.simulated_children import GAS_PER_SECOND, MAIN_RATE, ORDINARY, simulate
 
         demand = ORDINARY._replace(seconds=self._size(ORDINARY.seconds, 6))
         return [GAS_PER_SECOND / simulate(demand).gas], [MAIN_RATE]
 
     def kept_children(self) -> Rounds:
-        from benchmarks.chain.simulated_children import KEPT, MAIN_RATE, RATE_MAX, simulate
+        from benchmarks.children.simulated_children import KEPT, MAIN_RATE, RATE_MAX, simulate
 
         # Children are alike, so only one is simulated. Its limit on work binds long before the gas.
         demand = KEPT._replace(children=1, seconds=self._size(KEPT.seconds, 6))

@@ -22,7 +22,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 from benchmarks.report import PAGES, RESULTS, commit, today
 
 INDEX: Final = PAGES / "index.md"

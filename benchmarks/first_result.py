@@ -15,9 +15,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
+from benchmarks.baselines.revisions import export_source
 from benchmarks.report import Table
-from benchmarks.revisions import export_source
 from benchmarks.targets import alternate, take_turns
 
 RELEASE_6: Final = "7db0d9d2"

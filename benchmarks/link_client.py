@@ -83,7 +83,7 @@ def on_noria(tier, kind, size, calls, miners):
 def on_dask(address, kind, size, calls):
     from distributed import Client
 
-    from benchmarks.dask_peer import stay_local
+    from benchmarks.baselines.dask_peer import stay_local
 
     def run(function, first, second):
         if kind != "results":

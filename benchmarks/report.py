@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 
 PAGES: Final = ROOT / "docs" / "benchmarks"
 RESULTS: Final = ROOT / "benchmarks" / "results"

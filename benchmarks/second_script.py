@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.dask_peer import local_client
+from benchmarks.baselines.dask_peer import local_client
 from benchmarks.report import Table
 from benchmarks.targets import stays_within
 

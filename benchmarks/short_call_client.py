@@ -71,7 +71,7 @@ def on_noria(tier, kind, replicas, miners):
 def on_dask(address, kind):
     from distributed import Client
 
-    from benchmarks.dask_peer import stay_local
+    from benchmarks.baselines.dask_peer import stay_local
 
     stay_local()
     begin = time.monotonic()

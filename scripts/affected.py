@@ -14,14 +14,14 @@ from pathlib import Path
 
 TESTS = Path("tests")
 TESTS_OF_FOLDER = {
-    ".ci": ["test_ci.py"],
-    "Makefile": ["test_makefile.py"],
+    ".ci": ["tooling/test_ci.py"],
+    "Makefile": ["tooling/test_makefile.py"],
     "benchmarks": ["test_benchmark_pages.py"],
     "contracts": ["contracts"],
     "deploy": ["deploy"],
     "docs": ["test_benchmark_pages.py", "test_site.py"],
     "examples": ["examples"],
-    "scripts": ["test_affected.py", "test_ci.py", "test_fetch_rust.py", "test_makefile.py"],
+    "scripts": ["tooling"],
 }
 """Files in these places reach their tests without an import."""
 DOCUMENT_TESTS = TESTS / "test_documents.py"

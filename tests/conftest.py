@@ -36,9 +36,9 @@ from noria.primitives.disk.file_lock import release_lock
 from noria.work.capture.analysis import changes
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
 from tests.cases import CASES
-from tests.model_download import download_or_skip
+from tests.inference.model_download import download_or_skip
+from tests.inference.tiny_model import install_tiny
 from tests.skips import fail_unexpected_skip
-from tests.tiny_model import install_tiny
 
 GENESIS_TIMESTAMP = 1_700_000_000
 REPOSITORY = Path(__file__).resolve().parent.parent

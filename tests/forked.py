@@ -14,7 +14,7 @@ from pathlib import Path
 
 PRELOADED = [
     "noria.chain.recovery",
-    "noria.chain.validator_duties",
+    "noria.chain.validator.duties",
     "noria.cli.child.money",
     "noria.cli.child.node_commands",
     "noria.operate.servers.child_server",

@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import dask_peer, figures, report
+from benchmarks import figures, report
+from benchmarks.baselines import dask_peer
 from benchmarks.targets import Row, alternate, stays_within, verdict
 from noria.native.bootstrap.allocator import MALLOC_THRESHOLDS
 from tests.documents import CODE_SPAN, REPOSITORY, read, table_rows
 
-GROUPS = ("compute", "chain", "networks")
+GROUPS = ("compute", "chain", "children", "networks")
 FIGURE = re.compile(r"\d+(?:[.,]\d+)+")
 MACHINE = "a PC, Python 3.99"
 RECORD = {"commit": "abc", "date": "2027-01-01", "machine": MACHINE, "noria": [9, 1, 2], "peer": [1500]}

@@ -1,1 +1,1 @@
-"""Benchmarks of the chain: its engine, RPC, consensus, children and oracle."""
+"""Benchmarks of the chain: its engine, RPC, consensus and oracle."""

@@ -25,10 +25,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from benchmarks.client import result
-from benchmarks.peers import Node, PeerMissing, run_anvil, run_noria
+from benchmarks.baselines.peers import Node, PeerMissing, run_anvil, run_noria
 from benchmarks.report import Table, publish
-from benchmarks.tools import CHAIN_OPTIONS, Project
+from benchmarks.rpc.client import result
+from benchmarks.rpc.tools import CHAIN_OPTIONS, Project
 
 TESTS: Final = 100
 BLOCKS: Final = 1_000

@@ -66,7 +66,7 @@ def one_core() -> int:
 
 def prepare(holders: int, senders: int, count: int) -> Workload:
     """Build a deterministic genesis state and sign all transactions."""
-    from benchmarks.traffic import (
+    from benchmarks.rpc.traffic import (
         TOKEN_TRANSFER_GAS,
         TRANSFER_GAS,
         TRANSFER_SELECTOR,
@@ -172,9 +172,9 @@ def median(measured: Sequence[Phases]) -> Phases:
 
 def measure_anvil(workload: Workload) -> dict[str, Phases]:
     """Measure anvil, counting HTTP submission as recovery and ``evm_mine`` as execution."""
-    from benchmarks.client import encode, hexed, request, result
-    from benchmarks.load import http_post, run_load
-    from benchmarks.peers import run_anvil
+    from benchmarks.baselines.peers import run_anvil
+    from benchmarks.rpc.client import encode, hexed, request, result
+    from benchmarks.rpc.load import http_post, run_load
 
     results = {}
     with tempfile.TemporaryDirectory(prefix="anvil-genesis-") as folder:
@@ -235,7 +235,7 @@ def main() -> None:
     arguments = parser.parse_args()
     # Set the affinity before loading the engine, so that its threads inherit it.
     core = one_core()
-    from benchmarks.peers import PeerMissing
+    from benchmarks.baselines.peers import PeerMissing
     from benchmarks.report import Table, publish
 
     holders, senders, blocks = (5_000, 200, 2) if arguments.quick else (HOLDERS, SENDERS, BLOCKS)

@@ -25,7 +25,7 @@ from pathlib import Path
 import structlog
 
 from benchmarks.report import Table, publish
-from noria.chain import idle_pace
+from noria.chain.group import idle_pace
 from noria.chain.pruning import Retention
 from noria.primitives.times import DAY_SECONDS
 from tests.chain.harness import agree

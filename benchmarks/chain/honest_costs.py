@@ -138,9 +138,9 @@ def measure_without_handover() -> Figures:
 
 def compare(rounds: int, *, record: bool) -> None:
     # A round of the release has no benchmarks on its path.
-    from benchmarks.peers import ROOT
+    from benchmarks.baselines.peers import ROOT
+    from benchmarks.baselines.revisions import export_source
     from benchmarks.report import publish
-    from benchmarks.revisions import export_source
     from benchmarks.targets import Row, target_table, verdict
 
     with tempfile.TemporaryDirectory(prefix="noria-release-") as temporary:

@@ -33,9 +33,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.baselines.peers import ROOT
 from benchmarks.chain.memory_census import LIMITS
 from benchmarks.chain.steady_jobs import FINAL_SECONDS, resources, run_job
-from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
 from noria.node.devnet.layout import Network, NodeEntry
 from noria.node.devnet.processes import running, stop_nodes, write_pid_file

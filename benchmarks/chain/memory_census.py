@@ -17,11 +17,12 @@ from typing import Final
 
 import msgspec
 
-from noria.chain import certificate_checker, recovery, slasher
+from noria.chain import recovery, slasher
+from noria.chain.certificates import checker as certificate_checker
 from noria.cli.main import main
 from noria.market.miner import service
 from noria.market.miner.scheduling import turns
-from noria.network import peer_exchange
+from noria.network.discovery import peer_exchange
 from noria.node import gossip
 
 LIMITS: Final = {

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from benchmarks.baselines.peers import PeerMissing
 from benchmarks.chain.oracle_fetch import measure_fetches
 from benchmarks.chain.oracle_ocr2 import aggregator_code, measure_ocr2
 from benchmarks.chain.oracle_requests import (
@@ -24,9 +25,8 @@ from benchmarks.chain.oracle_requests import (
     timed_requests,
 )
 from benchmarks.chain.oracle_rerun import rerun
-from benchmarks.client import NodeFailed
-from benchmarks.peers import PeerMissing
 from benchmarks.report import publish
+from benchmarks.rpc.client import NodeFailed
 from benchmarks.targets import Row, target_table, verdict
 from noria.node.logs import configure_logging
 from tests.oracle.hub.gas import COLD_CALL_GAS, measure_gas

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 
 from eth_abi.abi import encode
 
-from benchmarks.client import NodeFailed, hexed
-from benchmarks.peers import PeerMissing
-from benchmarks.traffic import TRANSFER_GAS, address, created_address, key, sign_fee_market, word
+from benchmarks.baselines.peers import PeerMissing
+from benchmarks.rpc.client import NodeFailed, hexed
+from benchmarks.rpc.traffic import TRANSFER_GAS, address, created_address, key, sign_fee_market, word
 from noria._core import BlockAttributes, CallResult, Engine, decode_transaction, keccak256, sign_digest
 from noria.bindings.market.calls import call_data
 from noria.execution.spec.chain_spec import dev_spec

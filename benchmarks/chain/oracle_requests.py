@@ -13,12 +13,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.chain.child_chains import wait_until
-from benchmarks.client import NodeFailed
+from benchmarks.baselines.peers import noria_program, running
+from benchmarks.children.child_chains import wait_until
 from benchmarks.compute.market import network
-from benchmarks.peers import noria_program, running
+from benchmarks.rpc.client import NodeFailed
+from benchmarks.rpc.traffic import DEV_KEY
 from benchmarks.targets import Row
-from benchmarks.traffic import DEV_KEY
 from noria.bindings.market.calls import call_data
 from noria.bindings.sending import TransactionSender
 from noria.cli.shared.node_access import connected

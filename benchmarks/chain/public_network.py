@@ -24,8 +24,8 @@ the disasters, these miners are away on these days:
 
 The hostile miners hire themselves, never vote, and stay active with `wake`. All other miners stay online in
 that run. After a day without finality, the founders keep 20 of their own cores busy for the rest of the run;
-without that, finality does not return (`tests/consensus/test_epoch_simulation.py`). All of that run's work is
-thus bought by its miners.
+without that, finality does not return (`tests/consensus/simulations/test_epoch_simulation.py`). All of that
+run's work is thus bought by its miners.
 
 A stall is the time in which the final checkpoint is more than four epochs old. A stall on day 90 gets three
 more days to end.
@@ -37,7 +37,7 @@ import argparse
 import time
 
 from benchmarks.report import Table, publish
-from tests.consensus.epoch_simulation import (
+from tests.consensus.simulations.epoch_simulation import (
     CROWD,
     DISASTERS,
     HOSTILE,

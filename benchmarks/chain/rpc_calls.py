@@ -25,11 +25,11 @@ from contextlib import ExitStack
 from itertools import repeat
 from typing import Final
 
-from benchmarks.client import encode, hexed, mined, nonces, request
-from benchmarks.load import calibrate, http_post, run_load
-from benchmarks.peers import CHAIN_ID, Node, PeerMissing, run_anvil, run_noria
+from benchmarks.baselines.peers import CHAIN_ID, Node, PeerMissing, run_anvil, run_noria
 from benchmarks.report import Table, publish
-from benchmarks.traffic import (
+from benchmarks.rpc.client import encode, hexed, mined, nonces, request
+from benchmarks.rpc.load import calibrate, http_post, run_load
+from benchmarks.rpc.traffic import (
     BALANCE_OF_SELECTOR,
     DEV_KEY,
     address,

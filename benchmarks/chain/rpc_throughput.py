@@ -21,9 +21,9 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Final
 
-from benchmarks.peers import Node, PeerMissing, run_anvil, run_noria
+from benchmarks.baselines.peers import Node, PeerMissing, run_anvil, run_noria
 from benchmarks.report import Table, publish
-from benchmarks.submission import STALL_SECONDS, Traffic, measure
+from benchmarks.rpc.submission import STALL_SECONDS, Traffic, measure
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,9 +56,9 @@ from noria.node.devnet.layout import Network
 from noria.node.devnet.processes import NodeLauncher, stop_nodes
 from noria.primitives.hexes import format_data
 from noria.primitives.types import NOR, Address
+from tests.inference.tiny_model import install_tiny
 from tests.node.networks import assert_same_final_history, call, wait_for, wait_for_final
 from tests.node.quiet import SIGMAS, Expected, final_blocks
-from tests.tiny_model import install_tiny
 
 MAIN: Final = mainnet_parameters()
 MACHINE_WINDOW_FUEL: Final = 8 * 2 * 10**10 * MAIN.window_epochs * MAIN.epoch_slots * MAIN.slot_seconds

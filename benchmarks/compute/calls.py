@@ -31,8 +31,8 @@ import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from benchmarks.baselines.revisions import export_source
 from benchmarks.report import Table, publish
-from benchmarks.revisions import export_source
 from benchmarks.targets import Row, target_table, verdict
 
 RELEASE: Final = "0d8796d8"

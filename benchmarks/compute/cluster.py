@@ -29,10 +29,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from benchmarks.baselines.peers import PeerMissing
 from benchmarks.compute.market import network
 from benchmarks.compute.native import LIMIT_SECONDS, Timed, compare, need_modules
 from benchmarks.compute.workloads import row
-from benchmarks.peers import PeerMissing
 from benchmarks.report import publish
 from benchmarks.targets import target_table, verdict
 from noria import NativeExecutor

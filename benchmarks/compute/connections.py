@@ -46,10 +46,10 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from benchmarks.baselines.peers import ROOT, PeerMissing
 from benchmarks.compute.market import network
 from benchmarks.compute.native import Timed, compare, need_program
 from benchmarks.compute.workloads import row
-from benchmarks.peers import ROOT, PeerMissing
 from benchmarks.report import publish
 from benchmarks.targets import Row, target_table, verdict
 from noria.node.devnet.layout import load_network

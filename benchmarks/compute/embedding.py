@@ -35,10 +35,10 @@ from typing import Any, Final
 import numpy as np
 
 from benchmarks import embedding_script
+from benchmarks.baselines.dask_peer import local_client, stay_local
 from benchmarks.compute.market import network
 from benchmarks.compute.native import MINERS, need_modules
 from benchmarks.compute.workloads import row
-from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.embedding_script import LIMIT_SECONDS, with_loader
 from benchmarks.report import publish
 from benchmarks.targets import Row, alternate, stays_within, target_table, verdict

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks import folder_programs
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 from benchmarks.report import Table, publish
 from noria._core import Sandbox
 

@@ -42,14 +42,14 @@ from pathlib import Path
 from threading import Event
 from typing import Any, Final
 
-from benchmarks.chain.child_chains import wait_until
-from benchmarks.client import NodeFailed
+from benchmarks.baselines.peers import ROOT, Node, PeerMissing, free_port, noria_program, running
+from benchmarks.children.child_chains import wait_until
 from benchmarks.compute.market import network
 from benchmarks.compute.private_data import cpu_seconds
-from benchmarks.peers import ROOT, Node, PeerMissing, free_port, noria_program, running
 from benchmarks.report import publish
+from benchmarks.rpc.client import NodeFailed
+from benchmarks.rpc.traffic import DEV_KEY
 from benchmarks.targets import Row, take_turns, target_table, verdict
-from benchmarks.traffic import DEV_KEY
 from noria.node.devnet import processes
 from noria.node.devnet.layout import Network, NodeEntry, load_network
 

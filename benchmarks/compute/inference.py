@@ -32,9 +32,9 @@ from typing import Final
 
 import numpy as np
 
+from benchmarks.baselines.inference_peer import LlamaCpp
+from benchmarks.baselines.peers import PeerMissing
 from benchmarks.first_token import first_token_seconds, tenth_turn
-from benchmarks.inference_peer import LlamaCpp
-from benchmarks.peers import PeerMissing
 from benchmarks.report import publish
 from benchmarks.targets import Row, target_table, verdict
 from noria import _core
@@ -45,7 +45,7 @@ from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.download import download
 from noria.inference.models.importer import read_source
 from noria.inference.models.store import ModelStore
-from tests.gguf_copy import write_gguf
+from tests.inference.gguf_copy import write_gguf
 
 TEXT: Final = " ".join(" ".join(topics[name] for name in ("execmodel", "objects")).split())
 CHUNK_TOKENS: Final = 512

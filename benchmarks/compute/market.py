@@ -36,9 +36,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from benchmarks.dask_peer import stay_local
+from benchmarks.baselines.dask_peer import stay_local
+from benchmarks.baselines.peers import CPYTHON, ROOT
 from benchmarks.first_result import measure_imports, measure_new_networks, measure_scripts
-from benchmarks.peers import CPYTHON, ROOT
 from benchmarks.second_script import measure_second_script
 from benchmarks.targets import alternate
 from benchmarks.tasks import timed, trivial

@@ -42,11 +42,11 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from unittest.mock import patch
 
+from benchmarks.baselines.peers import ROOT
+from benchmarks.baselines.revisions import export_source
 from benchmarks.compute.market import network
 from benchmarks.first_result import start_script
-from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
-from benchmarks.revisions import export_source
 from benchmarks.targets import Row, stays_within, target_table, verdict
 
 T = TypeVar("T")

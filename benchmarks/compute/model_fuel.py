@@ -27,7 +27,7 @@ from noria.inference.models.builtin import resolve_model
 from noria.inference.models.store import ModelStore
 from noria.work.attachments import attach, attachments
 from noria.work.workers import ProgramSource, WorkerPool
-from tests.tiny_model import install_tiny
+from tests.inference.tiny_model import install_tiny
 from tests.work.model_modules import BEST, STEPS, TOKENS, steps
 from tests.work.modules import place
 

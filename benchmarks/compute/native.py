@@ -60,9 +60,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.baselines.peers import ROOT, Node, PeerMissing, family, running
 from benchmarks.compute.market import network
 from benchmarks.compute.workloads import row
-from benchmarks.peers import ROOT, Node, PeerMissing, family, running
 from benchmarks.report import publish
 from benchmarks.runtime_workloads import WORKLOADS
 from benchmarks.targets import Row, target_table, verdict
@@ -79,7 +79,7 @@ import json, sys, time
 import distributed
 
 sys.path.append({root!r})
-from benchmarks.dask_peer import local_client
+from benchmarks.baselines.dask_peer import local_client
 
 {function}
 begin = time.perf_counter()

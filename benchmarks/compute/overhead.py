@@ -28,12 +28,12 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
+from benchmarks.baselines.peers import ROOT
 from benchmarks.compute.fuel_calibration import BUILD, PROGRAM_SECONDS
 from benchmarks.kernels.build import UNITS
-from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
 from benchmarks.runtime_workloads import WORKLOADS
-from noria.chain.work_archive import WorkArchive, archived_unit
+from noria.chain.certificates.work_archive import WorkArchive, archived_unit
 from noria.cli.network.commands import node_status
 from noria.execution.spec.parameters import DEVNET
 from noria.node.devnet.creation import NetworkPlan, make_network

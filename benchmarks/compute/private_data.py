@@ -43,9 +43,9 @@ import numpy as np
 import pandas as pd
 from threadpoolctl import threadpool_limits
 
+from benchmarks.baselines.peers import family
 from benchmarks.compute.market import network
 from benchmarks.compute.workloads import row
-from benchmarks.peers import family
 from benchmarks.report import publish
 from benchmarks.targets import Row, target_table, verdict
 from noria import EnclaveRule

@@ -31,7 +31,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers import CPYTHON, ROOT
+from benchmarks.baselines.peers import CPYTHON, ROOT
 from benchmarks.report import Table, publish
 from benchmarks.runtime_workloads import WORKLOADS
 from noria._core import Program, Sandbox

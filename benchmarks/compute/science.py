@@ -44,8 +44,8 @@ from sklearn.svm import SVC
 from threadpoolctl import threadpool_info, threadpool_limits
 
 import noria.joblib  # noqa: F401 (registers the backend)
+from benchmarks.baselines.dask_peer import local_client, stay_local
 from benchmarks.compute.market import network
-from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.report import publish
 from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
 from noria import LocalExecutor

@@ -20,8 +20,8 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from benchmarks.baselines.revisions import export_source
 from benchmarks.report import publish
-from benchmarks.revisions import export_source
 from benchmarks.targets import Row, target_table, verdict
 
 RELEASE: Final = "0efde242"

@@ -50,12 +50,12 @@ from typing import Any, Final
 import psutil
 from websockets.asyncio.client import connect
 
-from benchmarks.chain.child_chains import wait_until
-from benchmarks.client import NodeFailed
+from benchmarks.baselines.peers import noria_program, running
+from benchmarks.children.child_chains import wait_until
 from benchmarks.compute.hosting import LIMIT_SECONDS, RETRY_SECONDS, Server, medians
 from benchmarks.compute.market import network
-from benchmarks.peers import noria_program, running
 from benchmarks.report import publish
+from benchmarks.rpc.client import NodeFailed
 from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
 from noria.network.config import MEBIBYTE
 from noria.node.devnet import processes

@@ -31,10 +31,11 @@ from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Final
 
+from benchmarks.baselines.dask_peer import stay_local
+from benchmarks.baselines.peers import ROOT
 from benchmarks.compute.market import network
 from benchmarks.compute.native import MINERS, Timed, compare, need_modules
 from benchmarks.compute.workloads import row
-from benchmarks.dask_peer import stay_local
 from benchmarks.networks.transfers import (
     SMALL_FILE_BYTES,
     Contest,
@@ -46,7 +47,6 @@ from benchmarks.networks.transfers import (
     sandbox_job,
     write_small_files,
 )
-from benchmarks.peers import ROOT
 from benchmarks.targets import Row
 
 RATIO_MAX: Final = 1.15
@@ -90,7 +90,7 @@ with noria.NativeExecutor("500 NOR", node=sys.argv[1], progress=False) as execut
 """
 DASK: Final = f"""
 sys.path.append({str(ROOT)!r})
-from benchmarks.dask_peer import local_client, stay_local
+from benchmarks.baselines.dask_peer import local_client, stay_local
 
 stay_local()
 

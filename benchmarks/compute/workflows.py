@@ -36,9 +36,9 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
+from benchmarks.baselines.peers import PeerMissing
 from benchmarks.compute.market import network
 from benchmarks.compute.native import BUDGET, LIMIT_SECONDS, MINERS, need_modules, need_program, warm_job
-from benchmarks.peers import PeerMissing
 from benchmarks.report import publish
 from benchmarks.targets import Row, alternate, stays_within, target_table, verdict
 from noria import NativeExecutor

@@ -46,8 +46,8 @@ from operator import add
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from benchmarks.baselines.peers import PeerMissing, running
 from benchmarks.compute.market import network
-from benchmarks.peers import PeerMissing, running
 from benchmarks.report import publish
 from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
 from noria import CallRetried, Executor, LocalExecutor

@@ -17,11 +17,11 @@ from typing import Final
 from benchmarks.networks.home_hosting import home_group, missing_tool, show, wait_for_rest
 from benchmarks.report import publish
 from benchmarks.targets import Row, stays_within, target_table, verdict
-from tests.lab.home_group import HomeGroup, visit
-from tests.lab.hosted_apps import FLASK, SERVICE, LabApp
 from tests.lab.links import LINKS
 from tests.lab.machines import wait_for
-from tests.lab.public_network import kill_node
+from tests.lab.public.public_network import kill_node
+from tests.lab.routers.home_group import HomeGroup, visit
+from tests.lab.routers.hosted_apps import FLASK, SERVICE, LabApp
 
 CASES: Final = {SERVICE: "a service's running host", FLASK: "a Flask application's leader"}
 PAUSE_SECONDS_MAX: Final = 14

@@ -23,16 +23,16 @@ from pathlib import Path
 from statistics import mean
 from typing import Final, NamedTuple
 
+from benchmarks.baselines.revisions import export_source
 from benchmarks.networks.several_machines import temporary_lab
 from benchmarks.report import publish
-from benchmarks.revisions import export_source
 from benchmarks.targets import Row, target_table, verdict
 from noria.work.folders import cache_folder
 from tests.compatibility.released_code import COMMIT_6
-from tests.lab.home_group import HomeGroup, stored_hashes, visit
-from tests.lab.hosted_apps import APPS, FLASK
 from tests.lab.links import LINKS
 from tests.lab.machines import Machine
+from tests.lab.routers.home_group import HomeGroup, stored_hashes, visit
+from tests.lab.routers.hosted_apps import APPS, FLASK
 from tests.lab.wiring import Router, missing_requirement
 
 ROUTERS: Final = (Router.KEEPS_PORT, Router.KEEPS_PORT, Router.NEW_PORT)

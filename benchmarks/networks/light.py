@@ -27,21 +27,21 @@ from types import SimpleNamespace
 from typing import Final
 from urllib.parse import urlsplit
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 from benchmarks.report import Table, publish
 from noria.bindings.sending import TransactionSender
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.validator_duties import ValidatorDuties
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
+from noria.chain.validator.duties import ValidatorDuties
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.client.job.setup import connect
 from noria.client.providers.light.folder import write_folder
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.requester.job_contract import JobContract
 from noria.network.config import TransportConfig
+from noria.network.discovery.peer_lists import socket_of
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import light_protocol
-from noria.network.peer_lists import socket_of
-from noria.network.steps import steps_protocol
 from noria.network.transport import Transport
 from noria.node.logs import configure_logging
 from noria.node.services.market_access import NodeAccess

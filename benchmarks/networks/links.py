@@ -46,10 +46,11 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks import dask_peer, link_calls, link_client
+from benchmarks import link_calls, link_client
+from benchmarks.baselines import dask_peer
+from benchmarks.baselines.peers import INSTALL_SECONDS, ROOT, PeerMissing
 from benchmarks.compute.native import need_modules, need_program
 from benchmarks.kept_rows import KeptRows
-from benchmarks.peers import INSTALL_SECONDS, ROOT, PeerMissing
 from benchmarks.report import Table, publish
 from noria.work.folders import cache_folder
 from noria.work.runtimes import install

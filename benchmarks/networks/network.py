@@ -22,7 +22,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 from benchmarks.report import Table, publish
 from noria.network.config import TopicSpec, TransportConfig
 from noria.network.errors import TransportBusy

@@ -21,7 +21,7 @@ from noria.market.requester.assignment.connection import dial_miner
 from noria.network.transport import Transport
 from noria.primitives.concurrency.staggered import STAGGER_SECONDS
 from tests.lab.machines import Machine
-from tests.lab.punching import PORT, RAW_PORT, RELAY_IP, reserved, transport_on
+from tests.lab.routers.punching import PORT, RAW_PORT, RELAY_IP, reserved, transport_on
 from tests.lab.wiring import Router, missing_requirement
 from tests.network.settings import ECHO
 

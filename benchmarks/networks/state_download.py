@@ -20,7 +20,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 from benchmarks.report import Table, publish
 from noria._core import Engine
 from noria.network.config import TransportConfig

@@ -25,18 +25,18 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers import ROOT
+from benchmarks.baselines.peers import ROOT
 from benchmarks.report import Table, publish
 from noria._core import Engine
+from noria.chain.certificates.unit_runner import PoolRunner
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.recovery import open_chain
-from noria.chain.unit_runner import PoolRunner
 from noria.consensus.rules import chain_rules
 from noria.execution.accounts import dev_accounts
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.network.config import TransportConfig
-from noria.network.steps import steps_protocol
+from noria.network.joining.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.logs import configure_logging

@@ -41,6 +41,8 @@ from typing import Any, Final
 
 import numpy as np
 
+from benchmarks.baselines.dask_peer import local_client, stay_local
+from benchmarks.baselines.peers import PeerMissing, running
 from benchmarks.chain_watch import ask, watching
 from benchmarks.compute.market import network
 from benchmarks.compute.native import (
@@ -57,9 +59,7 @@ from benchmarks.compute.native import (
     sshd_command,
 )
 from benchmarks.compute.workloads import row
-from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.kept_rows import KeptRows
-from benchmarks.peers import PeerMissing, running
 from benchmarks.report import publish
 from benchmarks.targets import Row, target_table, verdict
 from noria import Executor, NativeExecutor

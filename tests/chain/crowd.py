@@ -6,11 +6,11 @@ import time
 from collections import Counter
 from dataclasses import dataclass, field, fields, replace
 
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.validator_duties import ValidatorDuties
+from noria.chain.validator.duties import ValidatorDuties
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.consensus.lottery import eta_for, vrf_message, wins
 from noria.consensus.slots import vote_slot
-from noria.consensus.vote_leader import leader_deadline
+from noria.consensus.votes.vote_leader import leader_deadline
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.genesis import GenesisMiner, possession_message

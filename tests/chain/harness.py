@@ -10,16 +10,16 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from noria._core import Engine, Sandbox
+from noria.chain.certificates.work_archive import WorkArchive, archived_unit
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.genesis_work import GenesisBatch
 from noria.chain.operation_pool import OperationPool
-from noria.chain.owner_word import word_file
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
-from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.validation_outcome import ValidationOutcome
-from noria.chain.validator_duties import ValidatorDuties, first_unsigned
-from noria.chain.work_archive import WorkArchive, archived_unit
+from noria.chain.validator.duties import ValidatorDuties, first_unsigned
+from noria.chain.validator.owner_word import word_file
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.consensus.blocks import Block, decode_block, make_block
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.signatures import BLS, SignatureScheme

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.chain import validator_duties
+from noria.chain.validator import duties as validator_duties
 from noria.consensus.payloads import next_gas_limit
 from noria.consensus.validity import Rejected
 from noria.execution.spec.chain_spec import MAX_GAS_LIMIT, MIN_GAS_LIMIT

@@ -7,7 +7,7 @@ import pytest
 from noria.chain import slasher
 from noria.chain.contract_view import ContractView
 from noria.consensus.slashing import AttributedVote
-from noria.consensus.votes import Checkpoint, Vote
+from noria.consensus.votes.messages import Checkpoint, Vote
 from noria.consensus.weight import take_snapshot
 from noria.execution.consensus_state import SINGLE_READS_MAX, ConsensusState
 from noria.execution.spec.genesis import GenesisWork

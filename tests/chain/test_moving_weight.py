@@ -8,7 +8,7 @@ import pytest
 
 from noria.consensus.slots import vote_slot
 from noria.consensus.validity import finality_in
-from noria.consensus.votes import SignedVote, vote_message
+from noria.consensus.votes.messages import SignedVote, vote_message
 from noria.execution.accounts import dev_accounts
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.chain_spec import GenesisAccount

@@ -8,14 +8,14 @@ from unittest import mock
 
 import pytest
 
-from noria.chain.certificate_checker import CheckState
+from noria.chain.certificates.checker import CheckState
 from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus import slashing
-from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
+from noria.consensus.certificates.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.fork_choice import ancestors
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import Accepted, Rejected, snapshot_of
-from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
+from noria.consensus.votes.messages import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
 from noria.primitives.types import Hash32
 from noria.work.units.ids import ProgramId
 from noria.work.workers import Outcome

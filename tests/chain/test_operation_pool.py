@@ -15,18 +15,18 @@ from hypothesis import strategies as st
 from noria.chain import operation_pool as operations
 from noria.chain import slasher as offences
 from noria.chain import vote_pool
-from noria.chain.certificate_checker import CheckState
+from noria.chain.certificates.checker import CheckState
 from noria.chain.slasher import PER_MINER_MAX, EvidencePool
 from noria.chain.validation_outcome import Ignored, ValidationOutcome
 from noria.chain.vote_pool import VOTES_MAX, VotePool
-from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
+from noria.consensus.certificates.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slashing import AttributedVote, VoteEvidence, check_evidence, encode_evidence
 from noria.consensus.slots import epoch_of
 from noria.consensus.state import MinerRecord
 from noria.consensus.validity import Accepted, Postponed
-from noria.consensus.votes import Checkpoint, SignedVote, Vote, vote_message
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.messages import Checkpoint, SignedVote, Vote, vote_message
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.primitives.types import BlsSignature, Hash32
 from tests.chain import harness

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from noria.chain.certificate_checker import CheckState
-from noria.chain.unit_runner import PoolRunner
+from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.unit_runner import PoolRunner
 from noria.work.workers import WorkerPool
 from tests.chain.harness import GENESIS_SECONDS, PARAMETERS, PROGRAM, Network, agree, chain_of, running
 from tests.work.modules import SPIN, place, turns

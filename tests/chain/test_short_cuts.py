@@ -21,7 +21,7 @@ from noria.consensus.fork_choice import (
     genesis_node,
     snapshot_block,
 )
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from tests.chain.full_rules import at_once, inline
 from tests.chain.harness import PARAMETERS, fast_network, running
 from tests.virtual_time import run_virtually

@@ -9,11 +9,11 @@ import pytest
 
 from noria.bindings.market import calls
 from noria.bindings.typed_data import Domain, sign_voucher
-from noria.chain.certificate_checker import CheckState
-from noria.chain.drawn_batch import drawn_batch
+from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.drawn_batch import drawn_batch
 from noria.cli.node.chain import verification_output
 from noria.consensus.blocks import encode_block, make_block, signed
-from noria.consensus.certificate import PaidBatch
+from noria.consensus.certificates.certificate import PaidBatch
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.validity import Rejected

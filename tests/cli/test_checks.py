@@ -3,7 +3,7 @@
 import pytest
 
 from noria.cli.shared.checks import print_checks
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 
 
 def test_a_remedy_stays_on_one_line_in_a_narrow_terminal(

@@ -20,7 +20,7 @@ from noria.bindings.access import Head, MinerContact
 from noria.bindings.attestation_registry import ATTESTATION_REGISTRY, register_call
 from noria.bindings.market.views import read_rules
 from noria.bindings.sending import TransactionSender
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.client.job import thread as job_thread
 from noria.client.job.setup import Connected
 from noria.client.providers.rpc_access import ChainFacts

@@ -113,7 +113,7 @@ def live(names):
     before = quiet_state()
     import noria
     from noria.client.providers import rpc_access
-    from noria.primitives.lazy_log import LazyLogger
+    from noria.primitives.diagnostics.lazy_log import LazyLogger
 
     # The usual interval is longer than a job here.
     rpc_access.PING_SECONDS = rpc_access.FAILOVER_PING_SECONDS = 3.0

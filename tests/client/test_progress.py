@@ -15,8 +15,8 @@ from rich.console import Console
 from noria import LocalExecutor
 from noria.client import progress
 from noria.client.dispatch.submissions import Submissions
-from noria.client.files import hashing
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.inputs import hashing
 from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.work.files.manifest import CHUNK_BYTES

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.client import receipt_payments
 from noria.client.job.receipt_updates import finish_updates
 from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt, verify_receipt_file
-from noria.client.receipt_format import FILE_BYTES_MAX
+from noria.client.receipts import payments as receipt_payments
+from noria.client.receipts.format import FILE_BYTES_MAX
 from noria.market.messages import BatchOffer
 from noria.market.requester.assignment.receipt_ledger import ProofFinder, ReceiptLedger
 from noria.market.requester.verification.claim_checks import Claimant, receipt_commitment

@@ -1,4 +1,4 @@
-"""Executors leave the script's state alone. `tests/native/test_job_thread.py` adds a network."""
+"""Executors leave the script's state alone. `tests/native/job/test_job_thread.py` adds a network."""
 
 import asyncio
 import random

@@ -48,6 +48,7 @@ from noria.primitives.types import Hash32
 from noria.work.functions import capture
 from tests.cli.market_network import User
 from tests.compatibility import calls
+from tests.compatibility.names.surface import written
 from tests.compatibility.stored import (
     CALLS,
     CHAIN,
@@ -60,7 +61,6 @@ from tests.compatibility.stored import (
     PASSWORD,
     USER,
 )
-from tests.compatibility.surface import written
 from tests.node.networks import network_of
 
 NORIA: Final = [sys.executable, "-m", "noria.cli.main"]

@@ -19,8 +19,8 @@ from noria._core import Engine
 from noria.bindings.access import ChainAccess
 from noria.bindings.market import views as contracts
 from noria.chain.blocks.store import BlockStore
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.wallet import open_wallet
 from noria.consensus.rules import chain_rules

@@ -8,8 +8,8 @@ from functools import partial
 
 from eth_account import Account
 
-from benchmarks.peers import noria_program, run_anvil, run_noria, running
-from benchmarks.tools import CHAIN_OPTIONS
+from benchmarks.baselines.peers import noria_program, run_anvil, run_noria, running
+from benchmarks.rpc.tools import CHAIN_OPTIONS
 from tests.cli.command import noria, rpc
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.client import result
-from benchmarks.peers import ROOT, PeerMissing, run_anvil, run_noria
-from benchmarks.tools import CHAIN_OPTIONS, Project
+from benchmarks.baselines.peers import ROOT, PeerMissing, run_anvil, run_noria
+from benchmarks.rpc.client import result
+from benchmarks.rpc.tools import CHAIN_OPTIONS, Project
 from noria.execution.dev.contracts import MULTICALL3, well_known_contracts
 from noria.operate.examples import copy_example
 from noria.work.folders import cache_folder

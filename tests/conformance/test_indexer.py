@@ -10,9 +10,9 @@ import urllib.request
 import pytest
 from eth_abi import encode
 
-from benchmarks.client import hexed, result
-from benchmarks.peers import ROOT, run_anvil, run_noria, running
-from benchmarks.tools import CHAIN_OPTIONS, TOOLS
+from benchmarks.baselines.peers import ROOT, run_anvil, run_noria, running
+from benchmarks.rpc.client import hexed, result
+from benchmarks.rpc.tools import CHAIN_OPTIONS, TOOLS
 from noria.primitives.hashes import keccak256
 from tests.contracts.compiler import compiled
 from tests.rpc.evm import signed

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.chain.work_archive import PARTS_MAX
-from noria.consensus.certificate import (
+from noria.chain.certificates.work_archive import PARTS_MAX
+from noria.consensus.certificates.certificate import (
     CERTIFICATE_BYTES_MAX,
     CHUNKS_MAX,
     Certificate,
@@ -35,7 +35,7 @@ from noria.consensus.certificate import (
     selected_batch,
     selected_position,
 )
-from noria.consensus.large_inputs import CHUNK_BYTES_MAX, check_chunks, split_input
+from noria.consensus.certificates.large_inputs import CHUNK_BYTES_MAX, check_chunks, split_input
 from noria.consensus.parameters import DEVNET, LARGE_INPUT_BYTES_MAX
 from noria.consensus.state import CreditEntry, MinerRecord
 from noria.consensus.validity import CertificateRefuted, check_result

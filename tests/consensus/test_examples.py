@@ -6,7 +6,7 @@ import importlib
 import pytest
 
 
-@pytest.mark.parametrize("name", ["bitfield", "fork_choice", "voting_sets", "wire"])
+@pytest.mark.parametrize("name", ["bitfield", "fork_choice", "votes.voting_sets", "wire"])
 def test_examples(name: str) -> None:
     outcome = doctest.testmod(
         importlib.import_module(f"noria.consensus.{name}"), optionflags=doctest.ELLIPSIS

@@ -13,7 +13,7 @@ from noria.consensus.genesis import (
     genesis_states,
 )
 from noria.consensus.parameters import DEVNET
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.execution.spec.genesis import origin_root, possession_message
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32

@@ -8,10 +8,10 @@ from noria.bindings.execution_access import TIP_MIN
 from noria.bindings.market.job_search import REORGANISED_BLOCKS
 from noria.chain.recovery import CLOSED_MAX
 from noria.chain.slasher import VOTES_PER_VOTER
-from noria.consensus import sampling
+from noria.consensus.certificates import sampling
 from noria.consensus.fork_choice import KNOWN_EPOCHS, LONG_STALL_EPOCHS
 from noria.consensus.slots import last_waiting_slot, vote_slot
-from noria.consensus.vote_leader import STALLED_EPOCHS, leader_deadline
+from noria.consensus.votes.vote_leader import STALLED_EPOCHS, leader_deadline
 from noria.consensus.weight import bond_weight_limit, grant_at, take_snapshot
 from noria.execution.spec.court_parameters import check_penalty, court_fuel_max, court_immutables
 from noria.execution.spec.parameters import BASIS_POINTS, check_effects, mainnet_parameters
@@ -29,11 +29,16 @@ from noria.node.group.public_genesis import (
     founder_stake,
     public_spec,
 )
-from noria.operate.miner.registration import with_reserve
+from noria.operate.miner.registry.registration import with_reserve
 from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import NOR
-from tests.consensus import late_blocks
-from tests.consensus.epoch_simulation import ALWAYS, CORE_FUEL_PER_SECOND, EpochChain, SimulatedMiner
+from tests.consensus.simulations import late_blocks
+from tests.consensus.simulations.epoch_simulation import (
+    ALWAYS,
+    CORE_FUEL_PER_SECOND,
+    EpochChain,
+    SimulatedMiner,
+)
 from tests.node.group.founding import GROUP, founder
 
 MAIN = mainnet_parameters()

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.consensus.certificates.sampling import CERTAIN, check_chance
 from noria.consensus.parameters import DEVNET
-from noria.consensus.sampling import CERTAIN, check_chance
 from tests.consensus.contract_rules import FeeSplit, block_reward, protocol_fee, split_fee, subsidy
 
 amounts = st.integers(0, 2**100)

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from noria.consensus.blocks import Block, make_block
-from noria.consensus.finality import Tally
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.slashing import ProposalEvidence
 from noria.consensus.state import StateView
@@ -39,8 +38,9 @@ from noria.consensus.validity import (
     check_contents,
     outcome_of,
 )
-from noria.consensus.votes import AggregatedVote, Checkpoint
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import Tally
+from noria.consensus.votes.messages import AggregatedVote, Checkpoint
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import WrongShape
 from noria.primitives.types import ZERO_HASH, BlsSignature, Hash32

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.consensus.certificate import (
+from noria.consensus.certificates.certificate import (
     CertificateMissing,
     CertificateNotEmpty,
     CreditVoid,

@@ -9,8 +9,7 @@ from functools import cache, cached_property
 from typing import Final
 
 from noria.consensus.blocks import Block, encode_block, make_block, signed
-from noria.consensus.certificate import Certificate, SelectedReceipt, selected_work
-from noria.consensus.finality import Tally
+from noria.consensus.certificates.certificate import Certificate, SelectedReceipt, selected_work
 from noria.consensus.fork_choice import BlockNode
 from noria.consensus.genesis import ChainDraft, Genesis, genesis_root, genesis_states
 from noria.consensus.lottery import draw, eta_for, prev_randao, tie_break, vrf_message, wins
@@ -22,9 +21,17 @@ from noria.consensus.slashing import Evidence
 from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.state import CreditEntry, MinerRecord, StateView
 from noria.consensus.validity import BlockState, ChainRules, check_all_evidence, check_contents, check_result
-from noria.consensus.votes import AggregatedVote, SignedVote, Vote, aggregate_votes, vote_message, voters
-from noria.consensus.voting import due_tally
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import Tally
+from noria.consensus.votes.messages import (
+    AggregatedVote,
+    SignedVote,
+    Vote,
+    aggregate_votes,
+    vote_message,
+    voters,
+)
+from noria.consensus.votes.voting import due_tally
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow, take_snapshot
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3, keccak256

@@ -1,4 +1,4 @@
-"""`Consensus` derives the same checkpoints, pairs and voting sets as `noria.consensus.finality`."""
+"""`Consensus` derives the same checkpoints, pairs and voting sets as `noria.consensus.votes.finality`."""
 
 from dataclasses import replace
 from random import Random
@@ -6,10 +6,10 @@ from random import Random
 import pytest
 
 from noria.chain.contract_view import ContractView
-from noria.consensus.finality import count_vote, enter_epoch, genesis_finality
 from noria.consensus.rules import chain_rules
-from noria.consensus.votes import AggregatedVote
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import count_vote, enter_epoch, genesis_finality
+from noria.consensus.votes.messages import AggregatedVote
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.execution.block_start import Ballot
 from tests.cases import CASES
 from tests.consensus.votes.voter_sets import voters

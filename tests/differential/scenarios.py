@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable
 from typing import Final
 
-from benchmarks.traffic import erc20
+from benchmarks.rpc.traffic import erc20
 from noria._core import keccak256, sign_digest
 from noria.primitives.addresses import create2_address, create_address
 from noria.primitives.types import Hash32

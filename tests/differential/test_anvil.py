@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from benchmarks.client import hexed, post, request, result
-from benchmarks.peers import CHAIN_ID, Node, PeerMissing, anvil_program, run_anvil
-from benchmarks.traffic import erc20
+from benchmarks.baselines.peers import CHAIN_ID, Node, PeerMissing, anvil_program, run_anvil
+from benchmarks.rpc.client import hexed, post, request, result
+from benchmarks.rpc.traffic import erc20
 from tests.cli.command import LIMIT_SECONDS, NORIA, READY
 from tests.differential.assembly import assemble, deployment, word
 from tests.differential.scenarios import SCENARIOS, SUPPLY, build_story, selector

@@ -5,11 +5,11 @@ import re
 
 import pytest
 
-from benchmarks.client import hexed, result
-from benchmarks.peers import running
+from benchmarks.baselines.peers import running
+from benchmarks.rpc.client import hexed, result
 from noria.execution.dev.console import console_lines
 from tests.execution.dev.console_calls import ADDRESS, calldata
-from tests.rpc.console_contracts import CONTRACT, FORWARDER
+from tests.rpc.dev.console_contracts import CONTRACT, FORWARDER
 
 pytestmark = pytest.mark.long
 

@@ -18,7 +18,7 @@ from noria._core import (
 )
 from tests.cases import CASES
 from tests.execution.transfers import FILLER, NEIGHBOURS, READER, genesis, grow, open_engine, words
-from tests.node.forge import spoiled
+from tests.node.hostile.forge import spoiled
 
 GAS = 100_000
 

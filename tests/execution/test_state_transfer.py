@@ -39,7 +39,7 @@ from tests.execution.transfers import (
     with_receipts,
     words,
 )
-from tests.node.forge import spoiled
+from tests.node.hostile.forge import spoiled
 
 
 @pytest.fixture(scope="module")

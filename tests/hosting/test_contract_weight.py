@@ -9,7 +9,7 @@ import pytest
 
 from noria.bindings.execution_access import ExecutionAccess
 from noria.cli.node.chain import verification_output
-from noria.consensus.certificate import PaidBatch
+from noria.consensus.certificates.certificate import PaidBatch
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import HOSTING

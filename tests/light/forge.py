@@ -11,8 +11,8 @@ from noria._core import Engine
 from noria.consensus.bitfield import bits_of
 from noria.consensus.headers import BlockHeader, SignedHeader
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote, encode_votes, vote_message
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.messages import AggregatedVote, Checkpoint, Vote, encode_votes, vote_message
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow, snapshot_root
 from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.parameters import DEVNET

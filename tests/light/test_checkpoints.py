@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.light import checkpoints
 from noria.light.errors import CheckpointTooOld, InvalidCheckpoint
 from tests.light.forge import EPOCH, RULES

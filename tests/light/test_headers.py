@@ -6,7 +6,7 @@ import pytest
 
 from noria.consensus.headers import BlockHeader, SignedHeader, block_root
 from noria.consensus.lottery import after_block, eta_for, vrf_message, wins
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.light import headers
 from noria.light.anchors import read_anchor

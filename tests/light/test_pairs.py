@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.consensus.votes import encode_votes
+from noria.consensus.votes.messages import encode_votes
 from noria.light.anchors import read_anchor, without_voters
 from noria.light.errors import FalseProof
 from noria.light.steps import check_step, leads_to, read_step

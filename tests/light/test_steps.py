@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from noria.consensus import weight
 from noria.consensus.signatures import BLS
-from noria.consensus.votes import Checkpoint, Vote, vote_message
+from noria.consensus.votes.messages import Checkpoint, Vote, vote_message
 from noria.consensus.wire import InvalidMessage
 from noria.light.anchors import NODES_MAX, read_anchor
 from noria.light.errors import FalseProof, Unproven

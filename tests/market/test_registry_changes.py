@@ -12,7 +12,7 @@ from noria.bindings.access import CallReverted, Head
 from noria.execution.spec.parameters import DEVNET
 from noria.market import registry_changes
 from noria.market.registry_changes import RegistryClosed, send_change
-from noria.operate.miner.registration import unbond_call
+from noria.operate.miner.registry.registration import unbond_call
 from noria.primitives.types import NOR
 from tests.contracts.court import BOND, court_spec
 from tests.contracts.market import Market, key_of

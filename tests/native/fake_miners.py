@@ -18,7 +18,7 @@ from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
 from noria.native.client.job.runner import NativeJob
 from noria.native.client.job.watchdog import QUEUE_SECONDS
-from noria.native.client.search import MinerOffer
+from noria.native.client.matchmaking.search import MinerOffer
 from noria.native.client.thread import native_config
 from noria.native.outputs import pack_output
 from noria.primitives.types import NOR

@@ -19,8 +19,8 @@ import pytest
 from noria import CannotTravel, NativeExecutor
 from noria.client.remote import CannotLoad
 from noria.native.bootstrap import systems
+from noria.native.client.dependencies.requirements import PackageOrigin, PackageResolver
 from noria.native.client.functions import NativeFunction
-from noria.native.client.requirements import PackageOrigin, PackageResolver
 from noria.native.jail.process import JailUnavailable
 from noria.primitives.system import NeedsLinux
 from noria.work.foreign_errors import FOREIGN

@@ -6,7 +6,8 @@ import pytest
 
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
 from noria.market.requester.errors import NoMachine
-from noria.native.client import search, thread
+from noria.native.client import thread
+from noria.native.client.matchmaking import search
 from noria.primitives.keys import PrivateKey
 from noria.work.functions import CannotTravel
 

@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 
 from noria.network.config import TransportConfig
+from noria.network.discovery.outbound import named_peer
+from noria.network.discovery.peer_lists import PEERS_MAX, decode_peers, encode_peers_request, socket_of
 from noria.network.errors import TransportError
-from noria.network.outbound import named_peer
-from noria.network.peer_lists import PEERS_MAX, decode_peers, encode_peers_request, socket_of
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport
 from noria.primitives.backoff import Backoff

@@ -8,8 +8,8 @@ from dataclasses import replace
 from ipaddress import ip_address
 from typing import Any
 
+from noria.network.discovery.peer_lists import PeerRecord, SocketAddress, encode_peers
 from noria.network.errors import DialFailed, InvalidAddress, RequestTimeout
-from noria.network.peer_lists import PeerRecord, SocketAddress, encode_peers
 from noria.network.peers import PeerEvent, PeerId, PeerInfo
 from noria.network.transport import peer_id
 from noria.primitives.concurrency.subscriptions import Subscription, Topic

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from noria.execution.spec.chain_spec import PUBLIC_KIND
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.spec.upgrades import upgrades_of
-from noria.network.network_file import encode_file, encode_text, text_digest
+from noria.network.joining.network_file import encode_file, encode_text, text_digest
 from tests.contracts.market import key_of, market_spec
 
 PEER = "12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"

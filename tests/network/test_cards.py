@@ -14,11 +14,12 @@ from hypothesis import strategies as st
 
 from noria.consensus.wire import InvalidMessage
 from noria.execution.spec.parameters import DEVNET
-from noria.network import cards, dial_back, key_proofs
-from noria.network.card_exchange import FIRST, RECEIVED, REPAIR_SECONDS, CardExchange
-from noria.network.card_table import AHEAD_MILLISECONDS, FORWARDED, LIFE_MILLISECONDS, CardTable
-from noria.network.cards import ContactCard, Relay, decode_card, encode_card, is_signed, sign_card
-from noria.network.peer_lists import SocketAddress
+from noria.network import key_proofs
+from noria.network.discovery import cards, dial_back
+from noria.network.discovery.card_exchange import FIRST, RECEIVED, REPAIR_SECONDS, CardExchange
+from noria.network.discovery.card_table import AHEAD_MILLISECONDS, FORWARDED, LIFE_MILLISECONDS, CardTable
+from noria.network.discovery.cards import ContactCard, Relay, decode_card, encode_card, is_signed, sign_card
+from noria.network.discovery.peer_lists import SocketAddress
 from noria.network.peers import PeerId
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Request, Verdict, peer_id
@@ -27,7 +28,7 @@ from noria.node.discovery.directory import MinerDirectory
 from noria.primitives.types import Address, Hash32
 from tests.network.memory import MemoryNetwork
 from tests.network.settings import seed
-from tests.node.bounds import BOUNDS, containers
+from tests.node.hostile.bounds import BOUNDS, containers
 from tests.virtual_time import run_virtually
 
 ROOT = Hash32(b"\x07" * 32)

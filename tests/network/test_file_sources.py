@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from noria._core import StoreFull
 from noria.light.genesis import genesis_root_of
-from noria.network.file_sources import (
+from noria.network.joining.file_sources import (
     FileUnavailable,
     InvalidLocator,
     Locator,
@@ -25,7 +25,7 @@ from noria.network.file_sources import (
     read_stored,
     refresh_file,
 )
-from noria.network.network_file import InvalidNetworkFile, NetworkFileError, WrongGenesisRoot
+from noria.network.joining.network_file import InvalidNetworkFile, NetworkFileError, WrongGenesisRoot
 from tests.network.public_files import public_chain, signed_file, web_server
 
 SPEC, KEYS = public_chain()

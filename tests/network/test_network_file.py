@@ -12,7 +12,7 @@ from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.execution.spec.oracle_parameters import LOCAL_ORACLE
 from noria.execution.spec.upgrades import Upgrade, scheduled, upgrades_of
 from noria.light.genesis import genesis_root_of
-from noria.network.network_file import (
+from noria.network.joining.network_file import (
     FILE_BYTES_MAX,
     InvalidNetworkFile,
     NetworkFileError,

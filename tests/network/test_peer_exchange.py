@@ -13,9 +13,8 @@ from hypothesis import strategies as st
 
 from noria.consensus.wire import InvalidMessage
 from noria.network.config import ProtocolSpec
-from noria.network.errors import DialFailed, Refusal
-from noria.network.outbound import OutboundPolicy
-from noria.network.peer_exchange import (
+from noria.network.discovery.outbound import OutboundPolicy
+from noria.network.discovery.peer_exchange import (
     DIALS_PER_MINUTE,
     DIALS_WAITING,
     MALFORMED_PENALTY,
@@ -26,7 +25,7 @@ from noria.network.peer_exchange import (
     ExchangeIntervals,
     PeerExchange,
 )
-from noria.network.peer_lists import (
+from noria.network.discovery.peer_lists import (
     ADDRESSES_MAX,
     ANSWER_BYTES_MAX,
     PEERS_MAX,
@@ -41,6 +40,7 @@ from noria.network.peer_lists import (
     read_address,
     shareable_peers,
 )
+from noria.network.errors import DialFailed, Refusal
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId
 from noria.network.transport import Request, Transport
 from noria.primitives.rlp import encode

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from noria.chain.step_store import StepStore, keep_steps
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.light.errors import (
     CheckpointTooOld,
     ConflictingFinality,
@@ -17,8 +17,8 @@ from noria.light.errors import (
 )
 from noria.light.step_messages import decode_wanted, encode_answer
 from noria.network.errors import OverBudget
-from noria.network.first_checkpoint import establish
-from noria.network.steps import StepFollower, steps_protocol
+from noria.network.joining.first_checkpoint import establish
+from noria.network.joining.steps import StepFollower, steps_protocol
 from tests.light.forge import (
     EPOCH,
     FORKED,

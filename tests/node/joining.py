@@ -7,7 +7,7 @@ from contextlib import closing
 
 from noria._core import Engine
 from noria.consensus.rules import chain_rules
-from noria.network.steps import steps_protocol
+from noria.network.joining.steps import steps_protocol
 from noria.network.transport import Request
 from noria.node.sync.checkpoint.service import checkpoint_protocols, share_history
 from noria.node.sync.checkpoint.start import CheckpointStart, StartOptions

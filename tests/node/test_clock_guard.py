@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from noria.chain.own_offence import KEY_CONFLICT
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.validator_duties import ValidatorDuties, first_unsigned
-from noria.chain.work_archive import WorkArchive
-from noria.consensus.votes import decode_signed_vote
+from noria.chain.certificates.work_archive import WorkArchive
+from noria.chain.validator.duties import ValidatorDuties, first_unsigned
+from noria.chain.validator.own_offence import KEY_CONFLICT
+from noria.chain.validator.slashing_protection import SlashingProtection
+from noria.consensus.votes.messages import decode_signed_vote
 from noria.network.messages import encode_status
 from noria.network.peers import PeerId
 from noria.network.transport import Request

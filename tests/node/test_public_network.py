@@ -8,9 +8,9 @@ import pytest
 
 from noria.chain.blocks.store import BlockStore
 from noria.execution.spec.upgrades import Upgrade, upgrades_of
-from noria.network.file_sources import FILE_NAME, Locator, load_file, read_stored, store_newest
+from noria.network.joining.file_sources import FILE_NAME, Locator, load_file, read_stored, store_newest
+from noria.network.joining.network_file import parse_network_file
 from noria.network.messages import ForkId
-from noria.network.network_file import parse_network_file
 from noria.network.transport import peer_id
 from noria.node import public_network
 from noria.node.config import NodeConfig

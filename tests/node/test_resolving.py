@@ -10,9 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from noria.network.discovery.outbound import OutboundPolicy
 from noria.network.errors import DialFailed, ReservationFailed
 from noria.network.names import ADDRESSES_MAX, resolve
-from noria.network.outbound import OutboundPolicy
 from noria.node.discovery.relays import RelayReservations
 from noria.node.resolving import NameDialler, ResolvedAddress
 from tests.virtual_time import run_virtually

@@ -21,9 +21,9 @@ from types import SimpleNamespace
 
 from noria.bindings.access import ChainAccess
 from noria.bindings.sending import TransactionSender
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.validator_duties import ValidatorDuties
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
+from noria.chain.validator.duties import ValidatorDuties
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import Memory, read_folder, write_folder
 from noria.execution.accounts import dev_accounts
@@ -31,9 +31,9 @@ from noria.execution.spec.chain_spec import GROUP_KIND, ChainSpec
 from noria.execution.spec.forks import FORKS
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.network.errors import DialFailed
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import light_protocol
 from noria.network.peers import PeerEventKind
-from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import peer_id
 from noria.node.clock_guard import ClockGuard
@@ -45,7 +45,7 @@ from noria.node.sync.block_server import BlockServer
 from noria.node.sync.checkpoint.service import checkpoint_protocols, share_history
 from noria.node.sync.light_server import LightServer
 from noria.node.sync.step_service import StepService
-from noria.operate.miner.registration import register_call
+from noria.operate.miner.registry.registration import register_call
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from tests.chain.harness import GENESIS_SECONDS, address, key

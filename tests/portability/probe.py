@@ -14,7 +14,7 @@ from noria.inference.engine.language_model import LanguageModel
 from noria.inference.models.importer import import_model
 from noria.inference.models.store import ModelStore
 from tests.inference.engine.conftest import Miner
-from tests.model_families import CONFIGS, write_family
+from tests.inference.model_families import CONFIGS, write_family
 
 
 def numbers(seed):

@@ -3,7 +3,7 @@
 import structlog
 from structlog.testing import capture_logs
 
-from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 
 
 def test_messages_reach_structlog_with_their_fields() -> None:

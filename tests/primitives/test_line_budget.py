@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.primitives.line_budget import AT_ONCE, KINDS_MAX, SECONDS_EACH, LineBudget
+from noria.primitives.diagnostics.line_budget import AT_ONCE, KINDS_MAX, SECONDS_EACH, LineBudget
 
 
 def test_lines_after_a_burst_are_limited_and_report_the_suppressed_count() -> None:

@@ -8,7 +8,7 @@ import pytest
 from noria._core import BlobMissing, InvalidProgram, ModelContext, ModelPlan
 from noria.inference.models.store import ModelStore
 from noria.work.units.ids import blob_id
-from tests.tiny_model import install_tiny
+from tests.inference.tiny_model import install_tiny
 from tests.work.model_modules import BEST, MEMORY, STEPS, TOKENS, scores_command, steps, with_blobs
 
 MUCH = 1 << 40

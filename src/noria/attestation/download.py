@@ -19,7 +19,7 @@ from noria._core import NoriaError
 from noria.attestation.collateral import Collateral, first_pem
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, Origin, read_origin
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
-from noria.primitives.retry_after import retry_after_seconds
+from noria.primitives.http.retry_after import retry_after_seconds
 from noria.primitives.system.certificates import certificate_remedy, tls_context
 
 INTEL_PCS: Final = "https://api.trustedservices.intel.com"

@@ -13,12 +13,14 @@ from typing import Final
 from noria.batch.edits import LineEdits
 from noria.batch.lookups import ScriptLookups
 from noria.batch.reporting import QUIET, BatchReporter
-from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.delivery.writer import PlaceWriter
-from noria.client.files.details import with_backups
+from noria.client.files.diagnostics.lookups import ELSEWHERE, Lookups
+from noria.client.files.diagnostics.working_names import WorkingNameSearch
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
-from noria.client.files.lookups import ELSEWHERE, Lookups
+from noria.client.files.inputs.absolute_names import CurrentFolder
+from noria.client.files.inputs.details import with_backups
+from noria.client.files.inputs.snapshot import RESERVED
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import (
@@ -30,11 +32,9 @@ from noria.client.files.places import (
     writes_option,
 )
 from noria.client.files.renaming import UNCHANGED
-from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.turns import TurnLine
 from noria.client.files.unit_files import SCRATCH, UnitFiles
-from noria.client.files.working_names import WorkingNameSearch
 from noria.client.random_streams import RandomStreams
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError

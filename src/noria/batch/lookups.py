@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 
 from noria.batch.reporting import BatchReporter
-from noria.client.files.lookups import CALLS_MAX, Lookups, surprises
+from noria.client.files.diagnostics.lookups import CALLS_MAX, Lookups, surprises
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.unit_files import UnitFiles
 from noria.client.survey import survey

@@ -28,9 +28,9 @@ from noria.bindings.transactions import bumped, needed_tip, sign_transaction, wi
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.backoff import Backoff
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
-from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.types import NOR, Address, Hash32, Wei
 
 SEND_SECONDS: Final = 180.0

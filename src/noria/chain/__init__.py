@@ -12,15 +12,13 @@ way:
 
 1. ``blocks/`` validates, executes and stores it. ``contract_view.py`` reads the miners from the contracts,
    and ``system_call.py`` derives the call that records the block's votes there.
-2. ``certificate_checker.py`` runs a sample of the certificates' units again, without delaying the import.
+2. ``certificates/`` runs a sample of the certificates' units again, without delaying the import.
 3. ``head_selector.py`` chooses the head, and the execution chain switches to it.
 4. When it is final, ``step_recorder.py`` keeps the proof for new nodes. ``pruning.py`` deletes old history.
 
-``operation_pool.py`` takes the votes, evidence and alarms from peers. On a miner, ``validator_duties.py``
-votes and proposes, with the receipts in ``work_archive.py`` and the record in ``slashing_protection.py``.
-``absence_guard.py`` and ``own_offence.py`` hold it while signing could cost the bond. In a group,
-``group_consent.py`` keeps a minority from finalising, and ``idle_pace.py`` skips empty blocks meanwhile.
-``resting_pace.py`` does so while nobody uses a group that has finality.
+``operation_pool.py`` takes the votes, evidence and alarms from peers. On a miner, ``validator/`` votes and
+proposes, with the receipts that ``certificates/`` has archived, and signs nothing that could cost the bond.
+In a group, ``group/`` keeps a minority from finalising, and skips empty blocks.
 
 Invariants:
 

@@ -1,7 +1,7 @@
 """The consensus chain: fork choice and finality on top of the execution chain (protocol 4).
 
 Blocks enter through `noria.chain.blocks.intake`. `noria.chain.operation_pool` handles votes, evidence and
-alarms, and `noria.chain.validator_duties` votes and proposes.
+alarms, and `noria.chain.validator.duties` votes and proposes.
 
 The chain belongs to one event loop. It imports one block or segment at a time and runs slow steps in threads.
 """
@@ -25,19 +25,19 @@ from noria.chain.blocks.importer import BlockImporter
 from noria.chain.blocks.intake import ArrivingBlock, BlockIntake
 from noria.chain.blocks.store import BlockBody, BlockStore
 from noria.chain.blocks.tree import BlockTree, KnownBlock
-from noria.chain.certificate_checker import CertificateChecker, CheckState, receipt_id
+from noria.chain.certificates.checker import CertificateChecker, CheckState, receipt_id
+from noria.chain.certificates.unit_runner import UnitRunner
 from noria.chain.events import ConsensusEvents, NewFinality, NewHead
 from noria.chain.head_selector import HeadSelector
 from noria.chain.pruning import Pruner
 from noria.chain.slot_clock import SlotClock
-from noria.chain.unit_runner import UnitRunner
 from noria.chain.validation_outcome import ValidationOutcome
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.fork_choice import ancestors, branches, descends, final_checkpoint
 from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import ChainRules, Rejected
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import InvalidMessage
 from noria.execution.chain import ExecutionChain

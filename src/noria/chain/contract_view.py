@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any, final, overload
 
-from noria.consensus.finality import FinalityState, Tally
 from noria.consensus.lottery import Randomness
 from noria.consensus.state import CreditEntry, MinerRecord
-from noria.consensus.votes import Checkpoint
-from noria.consensus.voting_sets import Pair
+from noria.consensus.votes.finality import FinalityState, Tally
+from noria.consensus.votes.messages import Checkpoint
+from noria.consensus.votes.voting_sets import Pair
 from noria.execution.consensus_state import CheckpointState, ConsensusState, CreditLine, MinerState
 from noria.primitives.types import Address, Hash32
 from noria.work.units.batches import BatchCommitment

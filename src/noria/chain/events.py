@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.primitives.concurrency.subscriptions import Subscription, Topic
 from noria.primitives.types import Hash32
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from noria.chain.work_archive import ArchivedUnit, WorkArchive, archived_unit
+from noria.chain.certificates.work_archive import ArchivedUnit, WorkArchive, archived_unit
 from noria.execution.spec.genesis import GenesisWork
 from noria.execution.spec.parameters import ChainParameters
 from noria.primitives.errors import Error

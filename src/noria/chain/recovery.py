@@ -19,17 +19,17 @@ from noria.chain.blocks.extracts import StoredExtracts
 from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.blocks.store import BlockStore, BlockStoreError, StoredBlock
 from noria.chain.blocks.tree import BlockTree
+from noria.chain.certificates.unit_runner import UnitRunner
 from noria.chain.consensus_chain import PROGRESS_BLOCKS, ConsensusChain
 from noria.chain.contract_view import ContractView
 from noria.chain.pruning import Pruner, Retention
 from noria.chain.slot_clock import SlotClock
-from noria.chain.unit_runner import UnitRunner
 from noria.consensus.blocks import decode_block
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.rules import chain_rules
 from noria.consensus.signatures import BLS, SignatureScheme
 from noria.consensus.validity import InvalidBlock, NotYet
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.execution.call_cache import CallCache
 from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState, TallyState

@@ -14,8 +14,8 @@ from noria.chain.step_store import StepStore
 from noria.consensus.blocks import decode_block
 from noria.consensus.fork_choice import ancestors
 from noria.consensus.slots import epoch_of, first_slot
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote, encode_votes
-from noria.consensus.voting_sets import live_epochs
+from noria.consensus.votes.messages import AggregatedVote, Checkpoint, Vote, encode_votes
+from noria.consensus.votes.voting_sets import live_epochs
 from noria.consensus.weight import Snapshot
 from noria.execution.system_contracts import CONSENSUS
 from noria.light import anchors, steps

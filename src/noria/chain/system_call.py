@@ -7,7 +7,6 @@ from typing import Protocol
 
 from noria.chain.contract_view import ContractView
 from noria.consensus.bitfield import bits_of, positions_of
-from noria.consensus.finality import FinalityState, count_vote, tally_for
 from noria.consensus.lottery import prev_randao
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import (
@@ -17,8 +16,9 @@ from noria.consensus.validity import (
     snapshot_of,
     voting_set_of,
 )
-from noria.consensus.votes import AggregatedVote
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import FinalityState, count_vote, tally_for
+from noria.consensus.votes.messages import AggregatedVote
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import snapshot_root
 from noria.execution.block_start import Ballot, SlotStart
 from noria.primitives.types import Address, BlsSignature

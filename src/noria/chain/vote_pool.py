@@ -7,16 +7,16 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from noria.consensus.finality import FinalityState, Tally
 from noria.consensus.signatures import SignatureScheme
-from noria.consensus.votes import (
+from noria.consensus.votes.finality import FinalityState, Tally
+from noria.consensus.votes.messages import (
     AGGREGATES_MAX,
     AggregatedVote,
     SignedVote,
     Vote,
     aggregate_votes,
 )
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.primitives.types import Address
 
 VOTES_MAX: Final = 64

@@ -13,7 +13,7 @@ from typer.exceptions import Abort, TyperException
 from noria.cli.shared.errors import EXIT_FAILURE, EXIT_INTERRUPTED, print_error, report
 from noria.cli.shared.help import examples
 from noria.cli.shared.lazy_commands import Lazy, lazy_group
-from noria.primitives.error_text import describe
+from noria.primitives.diagnostics.error_text import describe
 from noria.primitives.system.limits import raise_open_files
 
 COMMANDS: Final = {

@@ -15,10 +15,10 @@ A call passes through these parts:
   among its arguments, `maps` for chunks, and `resume` for results of earlier runs.
 - `calls.py` encodes it, with a runtime (`runtime_choice.py`) and a random stream (`random_streams.py`).
   `survey.py` reads the code that was encoded, for the warnings about files and globals.
-- A local worker runs the unit, or `job` has miners run it. `providers` reaches the chain, `wallet.py` pays,
-  and `logs` shows what the call prints.
+- A local worker runs the unit, or `job` has miners run it. `providers` reaches the chain, `wallet.py` pays
+  with the money that `funding` gets, and `logs` shows what the call prints.
 - Its future (`futures.py`, `network_futures.py`) decodes the result. An object that needs a pickle stays
-  closed in a `Remote` (`returned_objects.py`, `remote.py`). `receipt_files.py` saves the receipts.
+  closed in a `Remote` (`returned_objects.py`, `remote.py`). `receipt_files.py` saves the `receipts`.
 - At the end the job closes, or `linger` leaves it open for the next script. `disputes` takes a lying miner to
   court, and `stored_jobs` serves the commands that list and close jobs.
 

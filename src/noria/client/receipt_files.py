@@ -16,9 +16,9 @@ from pathlib import Path
 import msgspec
 
 from noria.client.job.receipt_updates import update_soon
-from noria.client.receipt_batches import WRITING, add_batch, read_saved, take_batches
-from noria.client.receipt_enclaves import check_entry, enclave_lines
-from noria.client.receipt_format import (
+from noria.client.receipts.batches import WRITING, add_batch, read_saved, take_batches
+from noria.client.receipts.enclaves import check_entry, enclave_lines
+from noria.client.receipts.format import (
     FILE_BYTES_MAX,
     FORMAT,
     OUTPUT_BYTES_MAX,

@@ -282,7 +282,7 @@ async def request_funds(
     from noria.market.requester.inside import current_grant
 
     if current_grant() is not None:
-        from noria.client.purse import purse_refusal
+        from noria.client.funding.purse import purse_refusal
 
         raise await purse_refusal(access, receiver)
     saved = None if fund_key or sponsors or public else load_network()
@@ -305,7 +305,7 @@ async def request_funds(
             reasons.append("the group's fund has moved to its members, so its old invitation pays no more")
     failure = GroupDeclines
     for sponsor in sponsors:
-        from noria.client.sponsors import Unreached, ask_sponsor
+        from noria.client.funding.sponsors import Unreached, ask_sponsor
 
         if not isinstance(outcome := await ask_sponsor(access, sponsor, receiver, amount), Declined):
             return Payout(amount, outcome)
@@ -335,7 +335,7 @@ async def _draw_public(
     access: ChainAccess, network: PublicNetwork, receiver: Address, amount: Wei, *, is_bond: bool
 ) -> Payout:
     """Ask the faucets in random order, which spreads the newcomers over them, until one pays."""
-    from noria.client.public_faucets import ask_faucet
+    from noria.client.funding.public_faucets import ask_faucet
 
     reasons = []
     for url in secrets.SystemRandom().sample(network.rpc_urls, len(network.rpc_urls)):
@@ -353,8 +353,8 @@ async def _draw_public(
 
 async def _draw_from_node(access: ChainAccess, receiver: Address, amount: Wei) -> Payout | None:
     """Ask the faucet of the node that the user has named. Return None if there is none."""
+    from noria.client.funding.public_faucets import NO_FAUCET, ask_faucet
     from noria.client.providers.rpc_access import RpcAccess
-    from noria.client.public_faucets import NO_FAUCET, ask_faucet
 
     if not isinstance(access, RpcAccess):
         return None

@@ -9,14 +9,12 @@ The files follow the life of a block:
 
 1. ``slots.py`` gives the time, and ``weight.py`` takes a snapshot from the contracts' state (``state.py``).
 2. ``lottery.py`` decides who may propose in a slot. The winning proof also selects a piece of the winner's
-   work, which the block shows or names (``certificate.py``). Nodes run a private sample of this work again
-   (``sampling.py``), and warn each other with ``alarms.py``.
+   work, which the block shows or names. Nodes run a private sample of this work again (``certificates/``).
 3. ``blocks.py`` and ``headers.py`` define the block around an Ethereum payload (``payloads.py``).
    ``validity.py`` checks it, and ``wire.py`` reads peers' bytes within strict bounds.
-4. Miners vote once in each epoch (``voting.py``, ``votes.py``). ``finality.py`` counts the votes: more than
-   two thirds of the weight *justify* a checkpoint, and justifying the next one from it makes it *final*.
-   ``voting_sets.py`` says whose weight that is.
-5. ``fork_choice.py`` chooses the head. ``vote_leader.py`` and ``majority.py`` apply when finality stalls.
+4. Miners vote once in each epoch (``votes/``). More than two thirds of the weight *justify* a checkpoint, and
+   justifying the next one from it makes it *final*.
+5. ``fork_choice.py`` chooses the head.
 6. ``slashing.py`` defines the offences that cost a miner its bond.
 
 ``genesis.py`` and ``rules.py`` derive a chain's identity and rules from its specification.

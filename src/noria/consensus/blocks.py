@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
-from noria.consensus.certificate import (
+from noria.consensus.certificates.certificate import (
     CERTIFICATE_BYTES_MAX,
     Certificate,
     PaidBatch,
@@ -22,7 +22,7 @@ from noria.consensus.slashing import (
     encode_evidence,
     evidence_hash,
 )
-from noria.consensus.votes import (
+from noria.consensus.votes.messages import (
     AGGREGATE_BYTES_MAX,
     AGGREGATES_MAX,
     AggregatedVote,

@@ -9,7 +9,7 @@ from typing import Final
 
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import epoch_of, first_slot
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.primitives.errors import Error
 from noria.primitives.types import ZERO_HASH, Hash32
 

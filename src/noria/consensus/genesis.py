@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from noria.consensus.finality import FinalityState, genesis_finality
 from noria.consensus.lottery import Randomness, genesis_randomness
 from noria.consensus.parameters import ChainParameters
+from noria.consensus.votes.finality import FinalityState, genesis_finality
 from noria.primitives import rlp
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3

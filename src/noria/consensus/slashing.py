@@ -18,7 +18,7 @@ from noria.consensus.parameters import ChainParameters
 from noria.consensus.signatures import SignatureScheme
 from noria.consensus.slots import epoch_of
 from noria.consensus.state import MinerRecord, StateView
-from noria.consensus.votes import SIGNERS_MAX, Vote, read_vote, vote_fields, vote_message
+from noria.consensus.votes.messages import SIGNERS_MAX, Vote, read_vote, vote_fields, vote_message
 from noria.consensus.wire import FieldOutOfRange, Reader, integer_to_bytes
 from noria.primitives import rlp
 from noria.primitives.errors import Error

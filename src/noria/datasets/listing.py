@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
-from noria.client.files.snapshot import RESERVED
+from noria.client.files.inputs.snapshot import RESERVED
 from noria.client.files.spellings import taken_for
 from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError

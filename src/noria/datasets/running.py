@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from noria.client.errors import failure
 from noria.client.files.errors import FileChanged
+from noria.client.files.inputs.snapshot import Snapshot, hash_trees
 from noria.client.files.outside import OutsideNames
-from noria.client.files.snapshot import Snapshot, hash_trees
 from noria.client.network_executor import Executor
 from noria.client.random_streams import RandomStreams
 from noria.client.wallet import Wallet

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import Cells
-from noria.client.files.trees import scan
+from noria.client.files.inputs.trees import scan
 from noria.datasets.errors import BadSample, DataError
 from noria.datasets.listing import SAMPLE_BYTES_MAX, check_names
 from noria.datasets.person import DeclaredPerson, check_person

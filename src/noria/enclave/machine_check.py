@@ -15,7 +15,7 @@ from noria.enclave.image_tools import GRAMINE_VERSION, EnclaveUnavailable, Grami
 from noria.enclave.machine import fitting_images
 from noria.enclave.machine_facts import Machine, check_aesm, check_hardware, check_pccs_setting
 from noria.enclave.machine_trial import trial_quote
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 from noria.work.runtimes import Progress
 
 CHECKS: Final = (

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from noria.enclave.image import SIZES_GIB
 from noria.enclave.image_tools import EnclaveUnavailable, run_tool
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 from noria.primitives.system import require_linux
 from noria.primitives.types import GIB, MIB
 

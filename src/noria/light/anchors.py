@@ -13,14 +13,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from noria import _core
-from noria.consensus.finality import checkpoint_pair
 from noria.consensus.headers import SignedHeader, block_root, read_signed_header, signed_header_fields
 from noria.consensus.lottery import Randomness
 from noria.consensus.payloads import HEADER_BYTES_MAX, PayloadHeader, decode_payload_header
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import Checkpoint
-from noria.consensus.voting_sets import Pair, live_epochs
+from noria.consensus.votes.finality import checkpoint_pair
+from noria.consensus.votes.messages import Checkpoint
+from noria.consensus.votes.voting_sets import Pair, live_epochs
 from noria.consensus.weight import Snapshot, read_rows, row_fields, snapshot_root
 from noria.consensus.wire import Reader, integer_to_bytes
 from noria.execution.consensus_state import unpack_pair

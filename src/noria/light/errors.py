@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from noria._core import InvalidProof
-from noria.consensus.votes import VoteError
+from noria.consensus.votes.messages import VoteError
 from noria.consensus.wire import InvalidMessage
 from noria.primitives.errors import Error
 

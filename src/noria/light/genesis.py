@@ -12,7 +12,7 @@ from noria.consensus.lottery import genesis_randomness
 from noria.consensus.payloads import decode_payload_header
 from noria.consensus.rules import chain_rules
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.consensus.weight import Snapshot, SnapshotRow, bond_grant, bond_weight_limit
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.light.anchors import Anchor

@@ -17,8 +17,8 @@ from typing import Final
 from noria.consensus.bitfield import bits_of, positions_of
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import AggregatedVote, check_aggregate, decode_votes, encode_votes
-from noria.consensus.voting_sets import VotingSet, live_epochs
+from noria.consensus.votes.messages import AggregatedVote, check_aggregate, decode_votes, encode_votes
+from noria.consensus.votes.voting_sets import VotingSet, live_epochs
 from noria.consensus.weight import Snapshot, read_rows, row_fields
 from noria.consensus.wire import Reader, integer_to_bytes
 from noria.light.anchors import Anchor, check_root, proven_words, read_anchor, read_nodes, storage_slots

@@ -14,14 +14,14 @@ from noria.native.connections.call_relay import CallRelay
 from noria.native.driver.support import DriverJail
 from noria.native.gpus.devices import Gpu
 from noria.native.jail import worker
-from noria.native.jail.checkpoints import CheckpointKeeper
 from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange, LimitReached
-from noria.native.jail.kept_files import spool_kept_files
 from noria.native.jail.kills import MemoryKills
+from noria.native.jail.mounts.view import View
 from noria.native.jail.process import Jail, JailBroken
+from noria.native.jail.salvage.checkpoints import CheckpointKeeper
+from noria.native.jail.salvage.kept_files import spool_kept_files
 from noria.native.jail.sent_files import SentFiles
-from noria.native.jail.view import View
 from noria.native.jail.watch import Watch
 from noria.native.joined import JoinedRun
 from noria.native.notes import LARGE_HOME, miss_line

@@ -18,8 +18,8 @@ from typing import Final
 from noria.native.calls import Call
 from noria.native.connections.destinations import AllowList
 from noria.native.jail.exchange import Exchange, LimitReached
+from noria.native.jail.mounts.view import View
 from noria.native.jail.process import Jail, JailBroken, JailUnavailable, remove_folder
-from noria.native.jail.view import View
 from noria.native.outputs import split_result
 from noria.primitives.text import mask_unprintable, one_line
 from noria.work.units.receipts import Status

@@ -9,15 +9,11 @@ misbehaves, until it is banned. An *outbound* peer is one that this node has dia
 
 - The transport: ``transport.py`` wraps the swarm for asyncio, with the limits in ``config.py``. ``topics.py``
   names a chain's topics and protocols, and ``messages.py`` encodes statuses and requests for blocks.
-- Finding peers: ``peer_exchange.py`` trades lists of peers (``peer_lists.py``), and ``outbound.py`` decides
-  whom to dial. ``dial_back.py`` tests whether a port is open, through a temporary identity (``probe.py``).
-- Finding miners: a *contact card* is a miner's signed list of addresses (``cards.py``). ``card_exchange.py``
-  spreads the cards, and ``card_table.py`` checks them against the registry.
+- Finding peers and miners: ``discovery/`` trades lists of peers, and the miners' signed addresses.
 - Large files: ``blobs.py`` serves them in verifiable pieces, and ``blob_transfer.py`` downloads them.
   ``pacing.py`` fits long transfers to slow lines. ``state/`` transfers the state of a block.
-- Joining a chain: ``network_file.py`` and ``file_sources.py`` read a public network's signed file.
-  ``first_checkpoint.py`` chooses a checkpoint to trust, and ``steps.py`` advances it. Each *step* is a later
-  checkpoint with the votes that finalise it. ``block_roots.py`` compares a peer's chain with a known block.
+- Joining a chain: ``joining/`` reads a public network's signed file, chooses a checkpoint to trust, and
+  advances it.
 
 Invariants:
 
@@ -26,6 +22,6 @@ Invariants:
 - Anybody can connect and can create peer ids, so inbound peers may all belong to one attacker.
 
 The swarm runs on its own threads. Call a `Transport` only from the event loop that started it, on which it
-also runs validators and handlers. The functions of ``file_sources.py`` block. ``docs/internals/design.md``
-explains the design, and gives the framing of messages.
+also runs validators and handlers. ``docs/internals/design.md`` explains the design, and gives the framing of
+messages.
 """

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.consensus.wire import Reader, integer_to_bytes
-from noria.network.peer_lists import SocketAddress, read_peer_id, read_sockets
+from noria.network.discovery.peer_lists import SocketAddress, read_peer_id, read_sockets
 from noria.network.peers import PeerId
 from noria.primitives import rlp
 from noria.primitives.types import HASH_BYTES, Hash32

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NewType, Protocol
 
 from noria.network.errors import TransportError
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed
-from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 
 if TYPE_CHECKING:
     from noria.network.transport import TransportProtocol

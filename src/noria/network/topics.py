@@ -5,17 +5,18 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from noria.consensus.alarms import ALARM_BYTES_MAX
-from noria.consensus.large_inputs import CHUNK_BYTES_MAX
+from noria.consensus.certificates.alarms import ALARM_BYTES_MAX
+from noria.consensus.certificates.large_inputs import CHUNK_BYTES_MAX
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.sent_block import sent_block_bytes_max
 from noria.consensus.slashing import EVIDENCE_BYTES_MAX
-from noria.consensus.votes import SIGNED_VOTE_BYTES_MAX
+from noria.consensus.votes.messages import SIGNED_VOTE_BYTES_MAX
 from noria.execution.mempool.rules import HUB_TRANSACTION_BYTES_MAX, TRANSACTION_BYTES_MAX
 from noria.network import blobs
-from noria.network.cards import CARD_BYTES_MAX, PAGE_BYTES_MAX, PAGE_REQUEST_BYTES_MAX
 from noria.network.config import ProtocolSpec, TopicSpec
-from noria.network.dial_back import DIAL_BACK_BYTES_MAX
+from noria.network.discovery.cards import CARD_BYTES_MAX, PAGE_BYTES_MAX, PAGE_REQUEST_BYTES_MAX
+from noria.network.discovery.dial_back import DIAL_BACK_BYTES_MAX
+from noria.network.discovery.peer_lists import ANSWER_BYTES_MAX, REQUEST_BYTES_MAX
 from noria.network.key_proofs import KEY_PROOF_BYTES_MAX
 from noria.network.messages import (
     RANGE_BYTES,
@@ -25,7 +26,6 @@ from noria.network.messages import (
     STATUS_BYTES_MAX,
     blocks_bytes_max,
 )
-from noria.network.peer_lists import ANSWER_BYTES_MAX, REQUEST_BYTES_MAX
 from noria.primitives.types import HASH_BYTES, Hash32
 
 REQUEST_SECONDS: Final = 10.0
@@ -45,17 +45,19 @@ class Topics:
         Topic for the transactions to ``ChainHub`` that are too large for `transactions`. Peers that do not
         know the fork ``children`` would penalise them, so only the others subscribe.
     votes, alarms
-        Topics for single votes and alarms, encoded by `noria.consensus.votes` and `noria.consensus.alarms`.
+        Topics for single votes and alarms, encoded by `noria.consensus.votes.messages` and
+        `noria.consensus.certificates.alarms`.
     evidence
         Topic for slashing evidence, sent as a list with one item.
     status, status_2, range, roots
         The sync protocols of `noria.network.messages`.
     peers
-        The peer exchange protocol of `noria.network.peer_lists`.
+        The peer exchange protocol of `noria.network.discovery.peer_lists`.
     contacts, cards, announce
-        The topic for `noria.network.cards`, the protocol that fetches them, and the one that delivers one.
+        The topic for `noria.network.discovery.cards`, the protocol that fetches them, and the one that
+        delivers one.
     dial_back, key_proof
-        The protocols of `noria.network.dial_back` and `noria.network.key_proofs`.
+        The protocols of `noria.network.discovery.dial_back` and `noria.network.key_proofs`.
     chunk
         The protocol that returns one chunk of a certificate's large input, given its id.
     spec

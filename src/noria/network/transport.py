@@ -29,7 +29,7 @@ from noria.network.outcomes import Outcomes, call_swarm
 from noria.network.peers import CIRCUIT, EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.subscriptions import Subscription, Topic
-from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 from noria.primitives.system.allocator import keep_freed_buffers
 
 BATCH: Final = 256

@@ -10,7 +10,7 @@ import structlog
 from noria.network.peers import FOREIGN_BAN_PREFIX, PeerEvent, PeerEventKind, PeerId, follow_peers
 from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks
-from noria.primitives.line_budget import LineBudget
+from noria.primitives.diagnostics.line_budget import LineBudget
 
 _ANOTHER_CHAIN: Final = "compare chain.json with the peer's: different specifications define different chains"
 

@@ -26,17 +26,17 @@ from typing import Final
 
 from noria.chain.blocks.tree import KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
-from noria.chain.signing_holds import SigningHolds
-from noria.chain.slashing_protection import SlashingProtection, SlashingProtectionError
-from noria.chain.validator_duties import first_after
+from noria.chain.validator.duties import first_after
+from noria.chain.validator.signing_holds import SigningHolds
+from noria.chain.validator.slashing_protection import SlashingProtection, SlashingProtectionError
 from noria.consensus.blocks import Block
 from noria.consensus.slots import slot_start_seconds
 from noria.consensus.wire import InvalidMessage
+from noria.network.discovery.outbound import named_peer
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.errors import TransportError
 from noria.network.messages import PeerStatus
 from noria.network.names import resolve
-from noria.network.outbound import named_peer
-from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerId
 from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time

@@ -15,10 +15,10 @@ from noria.market.protocol import WORK_LIMITS
 from noria.network.config import Budget, TransportLimits
 from noria.node.errors import InvalidSetting
 from noria.primitives.amounts import InvalidAmount, parse_amount
-from noria.primitives.lazy_log import LEVELS
+from noria.primitives.diagnostics.lazy_log import LEVELS
+from noria.primitives.http.proxies import check_proxies
 from noria.primitives.machine.hours import ALWAYS, InvalidHours, parse_hours
 from noria.primitives.machine.share import MachineShare, check_share
-from noria.primitives.proxies import check_proxies
 from noria.primitives.system import require_linux
 
 PORT_MAX: Final = 65_535

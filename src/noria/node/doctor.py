@@ -14,7 +14,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
 
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 from noria.primitives.releases import OLDEST_PEER, is_too_old
 from noria.primitives.system import is_linux
 from noria.primitives.system.limits import free_memory_bytes, total_memory_bytes

@@ -11,7 +11,7 @@ import structlog
 from noria.execution.spec.upgrades import Upgrade
 from noria.network.messages import ForkId
 from noria.network.peers import PeerId
-from noria.primitives.line_budget import LineBudget
+from noria.primitives.diagnostics.line_budget import LineBudget
 from noria.primitives.times import format_time
 from noria.primitives.types import ZERO_HASH
 

@@ -15,14 +15,14 @@ import structlog
 
 from noria._core import Engine
 from noria.bindings.sending import TransactionSender
+from noria.chain.certificates.unit_runner import CHECK_WORKERS, PoolRunner
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.operation_pool import OperationPool
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain, open_engine
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.unit_runner import CHECK_WORKERS, PoolRunner
-from noria.chain.validator_duties import ValidatorDuties
-from noria.chain.work_archive import WorkArchive
+from noria.chain.validator.duties import ValidatorDuties
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.consensus.rules import chain_rules
 from noria.consensus.signatures import BLS
 from noria.execution.chain import ExecutionChain
@@ -39,10 +39,10 @@ from noria.market.standing import MinerStanding
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import RelayLimits, TransportConfig
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import light_protocol
 from noria.network.names import has_name
 from noria.network.peers import PeerId
-from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.bans import BanLogger

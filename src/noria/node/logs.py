@@ -15,8 +15,8 @@ from typing import Any, Final, TextIO
 import structlog
 
 from noria._core import StoreError
+from noria.primitives.diagnostics.lazy_log import LEVELS
 from noria.primitives.disk.storage_faults import StorageFault, is_disk_full
-from noria.primitives.lazy_log import LEVELS
 from noria.primitives.text import mask_unprintable
 
 CRASH_LOG: Final = "crash.log"

@@ -22,8 +22,9 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import first_difference, upgrades_of
 from noria.light.genesis import genesis_root_of
 from noria.network.config import ProtocolSpec
+from noria.network.discovery.outbound import named_peer
 from noria.network.errors import TransportError
-from noria.network.file_sources import (
+from noria.network.joining.file_sources import (
     FILE_NAME,
     Locator,
     parse_locator,
@@ -32,8 +33,12 @@ from noria.network.file_sources import (
     source_urls,
     store_newest,
 )
-from noria.network.network_file import FILE_BYTES_MAX, NetworkFile, NetworkFileError, parse_network_file
-from noria.network.outbound import named_peer
+from noria.network.joining.network_file import (
+    FILE_BYTES_MAX,
+    NetworkFile,
+    NetworkFileError,
+    parse_network_file,
+)
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, follow_peers
 from noria.network.transport import Request
 from noria.node.config import NodeConfig
@@ -42,14 +47,14 @@ from noria.node.storage.data_dir import SPEC_FILE, save_spec
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
-from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 
 if TYPE_CHECKING:
-    from noria.chain.validator_duties import ValidatorDuties
+    from noria.chain.validator.duties import ValidatorDuties
     from noria.node.full import FullNode
 
 REFRESH_SECONDS: Final = 3_600.0

@@ -9,9 +9,9 @@ from typing import Final
 
 import structlog
 
+from noria.network.discovery.outbound import OutboundPolicy, named_peer
 from noria.network.errors import DialFailed, TransportError
 from noria.network.names import resolve
-from noria.network.outbound import OutboundPolicy, named_peer
 from noria.network.peers import PeerId
 from noria.network.transport import TransportProtocol
 from noria.primitives.backoff import Backoff

@@ -8,13 +8,13 @@ from typing import Any, Final
 
 from noria.chain.blocks.tree import BlockView
 from noria.chain.consensus_chain import ConsensusChain
-from noria.chain.group_consent import LostMiners, consents, pair_epochs
-from noria.chain.owner_word import WORD_COMMAND
-from noria.chain.validator_duties import ValidatorDuties
+from noria.chain.group.consent import LostMiners, consents, pair_epochs
+from noria.chain.validator.duties import ValidatorDuties
+from noria.chain.validator.owner_word import WORD_COMMAND
 from noria.chain.vote_pool import VotePool
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.validity import finality_in
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.primitives.addresses import checksum_address
 from noria.primitives.times import format_duration

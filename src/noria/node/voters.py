@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from noria.chain.consensus_chain import ConsensusChain
-from noria.consensus.finality import FinalityState, checkpoint_pair
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import epoch_of
-from noria.consensus.voting_sets import live_epochs
+from noria.consensus.votes.finality import FinalityState, checkpoint_pair
+from noria.consensus.votes.voting_sets import live_epochs
 from noria.light.anchors import has_pair
 
 REAR_AGE_MAX: Final = 6
@@ -28,7 +28,7 @@ def paired_epochs(chain: ConsensusChain) -> list[int]:
         state = block.state.finality
         pairs.append(checkpoint_pair(state.pair, state.justified.epoch, state.finalised.epoch, final.epoch))
     if chain.rules.is_group:
-        # Expired snapshots must consent too (`noria.chain.group_consent`).
+        # Expired snapshots must consent too (`noria.chain.group.consent`).
         epochs = {epoch for pair in filter(None, pairs) for epoch in (pair.rear, pair.front)}
         return sorted(epoch for epoch in epochs or {final.epoch} if chain.snapshot(epoch) is not None)
     now = epoch_of(parameters, chain.head.node.slot)

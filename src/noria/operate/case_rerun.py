@@ -8,7 +8,7 @@ from noria.batch.units import run_unit
 from noria.bindings.court.values import Answer
 from noria.client.disputes.cases import CaseRecord
 from noria.client.job.setup import installed_source
-from noria.primitives.error_text import describe
+from noria.primitives.diagnostics.error_text import describe
 from noria.work.units.ids import blob_id
 
 

@@ -24,11 +24,11 @@ from noria.hosting.services.client.paid_time import PaidTime, paid_time, with_ki
 from noria.operate.miner.folder import known_folders
 from noria.operate.miner.local_miner import LocalMiner, is_current
 from noria.operate.miner.owner import read_own_work
-from noria.operate.miner.registration import standing_of
+from noria.operate.miner.registry.registration import standing_of
 from noria.operate.network.group.allowances import held_lines, issued_lines
 from noria.operate.network.group.releases import read_risks
 from noria.operate.network.upgrade.advice import fork_problems
-from noria.primitives.error_text import describe
+from noria.primitives.diagnostics.error_text import describe
 from noria.primitives.errors import Error, OperationError
 from noria.primitives.types import Address, Wei
 

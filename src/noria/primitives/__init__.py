@@ -5,9 +5,8 @@ This is the lowest layer, which imports no other package of Noria. Each module c
 - Values of the protocol: `hashes`, `keys`, `addresses`, `rlp`, and `sum_tree`, the Merkle tree of a batch.
   Byte strings stay plain `bytes`, and `types` gives them distinct types for the type checker.
 - Text in both directions: `amounts`, `hexes`, `sizes`, `times`, `formatting` and `text`.
-- Errors and logs: `errors` has the base classes, and `error_text` describes any error in one line.
-  `line_budget` limits repeated log lines, `lazy_log` delays an import, and `checks` is a check's result.
-- HTTP and other untrusted input: `http_post`, `retry_after`, `backoff`, `proxies`, `json_limits` and `seals`.
+- Errors: `errors` has the base classes.
+- Retries and untrusted input: `backoff`, `json_limits` and `seals`.
 - Other machines: `releases` says how old their Noria may be.
 - Inside a user's script: `syntax` parses source without warnings, and `global_generators` imports modules
   without changing the script's random numbers.
@@ -15,7 +14,9 @@ This is the lowest layer, which imports no other package of Noria. Each module c
 The subpackages:
 
 - `concurrency`: tasks, semaphores and subscriptions for asyncio, and helpers for threads.
+- `diagnostics`: the wording of errors, limits on log lines, and the results of checks.
 - `disk`: atomic files, file locks and SQLite.
+- `http`: bounded requests, and the headers of retries and proxies.
 - `internet`: the names and addresses to which a machine may connect for a stranger.
 - `machine`: the share of a machine that its owner lends to jobs.
 - `system`: everything that differs between Linux and macOS.

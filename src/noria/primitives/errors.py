@@ -12,7 +12,7 @@ class Error(Exception):
 
     def _render_traceback_(self) -> list[str]:
         """Return what IPython shows. Its own traceback buries the message under Noria's frames."""
-        from noria.primitives.short_tracebacks import short_traceback
+        from noria.primitives.diagnostics.short_tracebacks import short_traceback
 
         return short_traceback(self)
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Final
 
 from noria.primitives.errors import Error
-from noria.primitives.proxies import check_proxies
+from noria.primitives.http.proxies import check_proxies
 from noria.primitives.system.limits import total_cores
 from noria.primitives.types import MIB
 

@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 from starlette.types import Scope
 
-from noria.primitives.proxies import forwarded_address, is_among, subscriber
+from noria.primitives.http.proxies import forwarded_address, is_among, subscriber
 from noria.rpc.context import Context, Services
 from noria.rpc.http.origins import (
     header,

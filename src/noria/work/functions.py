@@ -30,13 +30,13 @@ from noria.work.capture import archive
 from noria.work.capture.analysis.edits import PASSES_POSITIONS
 from noria.work.capture.analysis.positions import SOURCES
 from noria.work.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
+from noria.work.capture.classes.methods import or_without_methods
 from noria.work.capture.data_warnings import warn_of_data, warn_of_moments
 from noria.work.capture.data_writer import CyclicValue, shared_within
 from noria.work.capture.graph import ABSENT, FunctionCapture, WalkHints
 from noria.work.capture.large.refusals import is_too_long, name_native_tier
 from noria.work.capture.large.repeats import repeated_values, share_objects
 from noria.work.capture.large.stored import StoredValue
-from noria.work.capture.methods import or_without_methods
 from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from snakemake.io import is_flagged
 
-from noria.client.files.snapshot import RESERVED, steps_of
+from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused

@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.snapshot import steps_of
+from noria.client.files.inputs.snapshot import steps_of
 from noria.primitives.disk.files import write_atomically
 from noria.workflows.orders import FOLDER, REMOVED, UNLISTED, Change, Listed
 

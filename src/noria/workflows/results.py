@@ -13,7 +13,7 @@ from snakemake.benchmark import BenchmarkRecord, write_benchmark_records
 from snakemake.io import is_flagged
 
 from noria.client.errors import MemoryLimitReached, OutOfFuel
-from noria.client.files.snapshot import steps_of
+from noria.client.files.inputs.snapshot import steps_of
 from noria.market.requester.errors import BudgetSpent, NotFunded
 from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import LACKED

@@ -16,7 +16,7 @@ from snakemake_interface_executor_plugins.settings import DeploymentMethod
 from noria.native.client.conda.option import CondaLocks, lock_path
 from noria.native.client.conda.recipes import EXPLICIT
 from noria.native.client.conda.solving import SolveTarget
-from noria.native.client.installed import providers
+from noria.native.client.dependencies.installed import providers
 from noria.workflows.activated import lasting_copy, pin_file_of
 from noria.workflows.errors import RuleRefused
 from noria.workflows.imports import imported_names

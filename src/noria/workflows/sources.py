@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.hashing import refuse_keys
-from noria.client.files.snapshot import RESERVED, steps_of
-from noria.client.files.trees import LOG_SUFFIX
+from noria.client.files.inputs.hashing import refuse_keys
+from noria.client.files.inputs.snapshot import RESERVED, steps_of
+from noria.client.files.inputs.trees import LOG_SUFFIX
 from noria.primitives.internet.credentials import credential_in
 from noria.work.functions import CannotTravel
 from noria.workflows.inputs import is_hidden

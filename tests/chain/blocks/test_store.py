@@ -13,7 +13,7 @@ from noria.chain import consensus_chain, recovery
 from noria.chain.blocks import store as block_store
 from noria.chain.blocks.store import BlockBody, BlockStore, StoredBlock
 from noria.consensus.blocks import Block, decode_block
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from tests.chain.harness import fast_network, running

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.childchain.client.history_choice import HistoryChoice
+from noria.childchain.client.history.choice import HistoryChoice
 from noria.childchain.client.light.session import LightSession
 from noria.childchain.hub.calls import finalize_call
 from noria.childchain.hub.periods import window_end

@@ -9,9 +9,9 @@ import pytest
 from noria.bindings.access import CallReverted
 from noria.childchain.client import deposits
 from noria.childchain.client.claims import claim
-from noria.childchain.client.consent import parse_keepers_hash
 from noria.childchain.client.errors import ChildError, DepositRefused, KeepersNotTrusted
-from noria.childchain.client.hearing import Hearing
+from noria.childchain.client.keepers.consent import parse_keepers_hash
+from noria.childchain.client.keepers.hearing import Hearing
 from noria.childchain.client.listing import read_children
 from noria.childchain.client.status import read_status
 from noria.childchain.client.withdrawals import withdraw
@@ -152,7 +152,7 @@ async def test_a_stranger_relays_for_a_child_with_a_reported_theft_only_if_it_in
     user = await kept.user(key=STRANGER)
     await farm.round()
     heard = Hearing(suspicion="two keepers report a false batch")
-    monkeypatch.setattr("noria.childchain.client.hearing.hear_keepers", AsyncMock(return_value=heard))
+    monkeypatch.setattr("noria.childchain.client.keepers.hearing.hear_keepers", AsyncMock(return_value=heard))
     with pytest.raises(ChildError, match=r"report a false batch.*add --yes"):
         await deliver(user, asked.id, forced=True, keepers_hash=ROSTER.hash)
     assert await farm.access.nonce(STRANGER.address) == 0

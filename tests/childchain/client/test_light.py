@@ -9,12 +9,12 @@ from noria.bindings.execution_access import ExecutionAccess
 from noria.childchain.client.completion import await_deposit, await_withdrawal, claim
 from noria.childchain.client.deposits import deposit
 from noria.childchain.client.errors import ClaimRefused, DepositRefused, OperatorFailed, UnsafeRecipient
-from noria.childchain.client.folders import whole_folder
 from noria.childchain.client.forcing import enqueue
-from noria.childchain.client.known_faults import folder_with_fault
+from noria.childchain.client.history.folders import whole_folder
+from noria.childchain.client.history.known_faults import folder_with_fault
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.client.leaving import leave
 from noria.childchain.client.payments import reach_operator, submit
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.withdrawals import withdraw
 from noria.childchain.hub.calls import send_call
 from noria.childchain.messages import LISTED_MESSAGES_MAX

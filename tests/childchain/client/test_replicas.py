@@ -8,8 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria.childchain.client import folders
-from noria.childchain.client.replicas import open_replica
+from noria.childchain.client.history import folders
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.replica import checks
 
 
@@ -48,7 +48,7 @@ async def test_a_suspended_command_does_not_hold_up_another(alice, monkeypatch):
 
 
 async def test_a_long_replay_names_the_option_once(shop, alice, monkeypatch):
-    monkeypatch.setattr("noria.childchain.client.replicas.LONG_REPLAY_SECONDS", 0)
+    monkeypatch.setattr("noria.childchain.client.history.replicas.LONG_REPLAY_SECONDS", 0)
     monkeypatch.setattr("noria.childchain.replica.chain.PROGRESS_BATCHES", 1)
     for _ in range(2):
         await shop.operator.commit()

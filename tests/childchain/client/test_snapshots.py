@@ -7,9 +7,9 @@ import pytest
 from noria.childchain.client.deposits import await_deposit, deposit
 from noria.childchain.client.errors import DepositRefused, OutcomeUnknown
 from noria.childchain.client.forcing import confirm_repeat, enqueue, force, push
-from noria.childchain.client.history_choice import HistoryChoice
+from noria.childchain.client.history.choice import HistoryChoice
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.client.leaving import leave
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.status import read_status
 from noria.portal.client.search import search
 from noria.primitives.errors import OperationError

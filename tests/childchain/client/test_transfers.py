@@ -16,9 +16,9 @@ from noria.childchain.client.errors import (
     UnsafeRecipient,
 )
 from noria.childchain.client.forcing import enqueue
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.client.leaving import leave
 from noria.childchain.client.names import child_folder
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.status import read_status
 from noria.childchain.client.withdrawals import await_withdrawal, withdraw
 from noria.childchain.hub.calls import create_call, finalize_call, halt_call, send_call

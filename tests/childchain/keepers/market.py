@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.childchain.client.directory import NETWORKS_VARIABLE
-from noria.childchain.client.history_choice import USUAL_HISTORY
+from noria.childchain.client.history.choice import USUAL_HISTORY
+from noria.childchain.client.keepers.directory import NETWORKS_VARIABLE
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.opening import open_session
 from noria.childchain.hub import calls
@@ -89,7 +89,7 @@ async def market(lone, monkeypatch):
         monkeypatch.setattr("noria.childchain.client.session.Follower", PromptFollower)
         monkeypatch.setattr("noria.childchain.client.session.BaseSession.pause", lambda _: market.tick())
         monkeypatch.setattr("noria.childchain.client.light.session.CATCH_UP_SECONDS", 0)
-        monkeypatch.setattr("noria.childchain.client.keeper_reports.CATCH_UP_SECONDS", 0)
+        monkeypatch.setattr("noria.childchain.client.keepers.reports.CATCH_UP_SECONDS", 0)
         await market.publish_urls()
         await market.commit()
         yield market

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from noria.bindings.access import ChainAccessError
-from noria.childchain.client.directory import NAMED_MAX, NETWORKS_VARIABLE, RpcDirectory
+from noria.childchain.client.keepers.directory import NAMED_MAX, NETWORKS_VARIABLE, RpcDirectory
 from noria.childchain.hub import calls
 from noria.childchain.hub.keepers import NamedKeeper, Roster
 from noria.execution.system_contracts import KEEPERS as KEEPERS_CONTRACT

@@ -7,7 +7,7 @@ import pytest
 from websockets.asyncio.server import serve
 
 from noria.bindings.access import ChainAccessError
-from noria.childchain.client.directory import RpcDirectory
+from noria.childchain.client.keepers.directory import RpcDirectory
 
 
 def long_error():

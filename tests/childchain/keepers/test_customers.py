@@ -6,11 +6,11 @@ import pytest
 
 from noria.childchain.client.completion import claim
 from noria.childchain.client.deposits import await_deposit, deposit
-from noria.childchain.client.directory import NETWORKS_VARIABLE
 from noria.childchain.client.errors import ChildError, ClaimRefused, DepositRefused, StateUnknown
-from noria.childchain.client.folders import whole_folder
 from noria.childchain.client.forcing import sign_forced
-from noria.childchain.client.history_choice import HistoryChoice
+from noria.childchain.client.history.choice import HistoryChoice
+from noria.childchain.client.history.folders import whole_folder
+from noria.childchain.client.keepers.directory import NETWORKS_VARIABLE
 from noria.childchain.client.status import read_status
 from noria.childchain.hub import calls
 from noria.cli.child.status import _rows

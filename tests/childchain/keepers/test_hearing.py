@@ -7,10 +7,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from noria.childchain.client import hearing, keeper_reports
 from noria.childchain.client.deposits import deposit
 from noria.childchain.client.errors import DepositRefused
-from noria.childchain.client.keeper_reports import ask_keepers, count_holders
+from noria.childchain.client.keepers import hearing
+from noria.childchain.client.keepers import reports as keeper_reports
+from noria.childchain.client.keepers.reports import ask_keepers, count_holders
 from noria.childchain.client.status import read_status
 from noria.childchain.hub import calls
 from noria.childchain.hub.keepers import NamedKeeper

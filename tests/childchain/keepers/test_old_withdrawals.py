@@ -9,9 +9,9 @@ import pytest
 from noria.bindings.access import ChainAccessError
 from noria.bindings.portal.calls import send_token_call
 from noria.childchain.client import claims
-from noria.childchain.client.directory import NETWORKS_VARIABLE
 from noria.childchain.client.errors import StateUnknown
-from noria.childchain.client.folders import snapshot_folder
+from noria.childchain.client.history.folders import snapshot_folder
+from noria.childchain.client.keepers.directory import NETWORKS_VARIABLE
 from noria.childchain.client.status import read_status
 from noria.childchain.client.tokens import read_tokens
 from noria.childchain.hub.calls import send_call

@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.childchain.client.directory import NETWORKS_VARIABLE, RpcDirectory
+from noria.childchain.client.keepers.directory import NETWORKS_VARIABLE, RpcDirectory
 from noria.childchain.client.names import KnownChild
 from noria.childchain.hub import calls
 from noria.childchain.hub.keepers import NamedKeeper

@@ -4,9 +4,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from noria.childchain.client import keeper_reports
-from noria.childchain.client.directory import NETWORKS_VARIABLE, RpcDirectory
-from noria.childchain.client.history_choice import USUAL_HISTORY
+from noria.childchain.client.history.choice import USUAL_HISTORY
+from noria.childchain.client.keepers import reports as keeper_reports
+from noria.childchain.client.keepers.directory import NETWORKS_VARIABLE, RpcDirectory
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.opening import open_session
 from noria.childchain.hub import calls

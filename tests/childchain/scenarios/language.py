@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from benchmarks.traffic import sign_fee_market
+from benchmarks.rpc.traffic import sign_fee_market
 from noria.bindings.sending import TransactionSender
 from noria.childchain.hub import calls, views
 from noria.childchain.hub.events import Committed, HubEvent, Kept

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from noria.childchain.client.history_choice import HistoryChoice
-from noria.childchain.client.replicas import open_replica
+from noria.childchain.client.history.choice import HistoryChoice
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.hub import calls
 from noria.childchain.replica.pruning import KEEP_SECONDS
 from noria.childchain.snapshots import download, offers

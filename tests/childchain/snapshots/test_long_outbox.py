@@ -10,8 +10,8 @@ import pytest
 from noria._core import InvalidProof
 from noria.bindings.portal import calls as portal_calls
 from noria.childchain.client.errors import StateUnknown
+from noria.childchain.client.history.old_withdrawals import read_all, read_own
 from noria.childchain.client.holdings import CLAIM_GAS, GAS_PRICE_MIN_WEI, Holdings
-from noria.childchain.client.old_withdrawals import read_all, read_own
 from noria.childchain.hub import calls
 from noria.childchain.hub.periods import answer_end
 from noria.childchain.snapshots import account, download, outbox, prefixes

@@ -5,7 +5,7 @@ from contextlib import ExitStack, asynccontextmanager
 
 import pytest
 
-from noria.childchain.client.directory import RpcDirectory
+from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.node.service import ChildConfig, open_child
 from noria.childchain.replica import kept_pages
 from noria.childchain.replica.portal_state import PreimageKind

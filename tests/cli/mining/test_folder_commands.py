@@ -15,12 +15,12 @@ from noria.bindings.views import read_view
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import Consensus
 from noria.execution.spec.parameters import DEVNET
-from noria.network.file_sources import FILE_NAME
+from noria.network.joining.file_sources import FILE_NAME
 from noria.node.config import NodeConfig
 from noria.node.storage.data_dir import save_spec
 from noria.operate.miner.folder import DEFAULT_FOLDER, MineFolder
 from noria.operate.miner.local_miner import LocalMiner
-from noria.operate.miner.registration import register_call, send_to_registry
+from noria.operate.miner.registry.registration import register_call, send_to_registry
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
@@ -186,7 +186,9 @@ def test_in_a_terminal_no_money_moves_without_a_yes(run, miner, dev, monkeypatch
         assert fact in declined.stderr
     with monkeypatch.context() as patch:
         # The node's head is far behind the clock, as after a restore.
-        patch.setattr("noria.operate.miner.leaving.time", SimpleNamespace(time=lambda: 4_102_444_800))
+        patch.setattr(
+            "noria.operate.miner.registry.leaving.time", SimpleNamespace(time=lambda: 4_102_444_800)
+        )
         assert "until about 2100-01-01" in run("exit").stderr
     assert terms_of(miner, dev).bond == 4080 * NOR
     assert run("exit", "--yes").returncode == 0

@@ -24,9 +24,9 @@ from noria.execution.system_contracts import MINER_REGISTRY
 from noria.market.miner.pause import PAUSE_FILE
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.node.storage.data_dir import save_spec, store_path
-from noria.operate.miner import registration
 from noria.operate.miner.folder import MineFolder
-from noria.operate.miner.registration import register_call, unbond_call
+from noria.operate.miner.registry import registration
+from noria.operate.miner.registry.registration import register_call, unbond_call
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR

@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from noria.chain.own_offence import OwnOffence
-from noria.chain.owner_word import take_word, word_file
+from noria.chain.validator.own_offence import OwnOffence
+from noria.chain.validator.owner_word import take_word, word_file
 from tests.cli.command import assert_one_line_error, noria
 
 

@@ -9,8 +9,8 @@ from noria._core import ModelPlan
 from noria.execution.spec.parameters import DEVNET
 from noria.inference.models import importer
 from tests.cli.command import assert_one_line_error, noria_here
-from tests.gguf_copy import write_gguf
-from tests.tiny_model import write_folder
+from tests.inference.gguf_copy import write_gguf
+from tests.inference.tiny_model import write_folder
 
 
 @pytest.fixture

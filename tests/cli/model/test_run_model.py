@@ -20,7 +20,7 @@ from noria.work.folders import compiled_folder
 from noria.work.units.ids import blob_id, unit_id
 from noria.work.units.receipts import Receipt, Status
 from tests.cli.command import assert_one_line_error, noria_here
-from tests.tiny_model import install_tiny
+from tests.inference.tiny_model import install_tiny
 from tests.work.model_modules import STEPS, TOKENS, steps, with_blobs
 
 MINER = PrivateKey(bytes([5] * 32))

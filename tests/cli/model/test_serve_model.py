@@ -12,9 +12,9 @@ import pytest
 
 from tests.cli.command import noria, noria_here
 from tests.cli.model.patient_command import PATIENT_NORIA
+from tests.inference.tiny_model import write_folder
 from tests.market.processes import market_of
 from tests.node.networks import call, quick_network, wait_for
-from tests.tiny_model import write_folder
 
 CHAT = Path(__file__).parents[3] / "examples" / "inference" / "chat.py"
 

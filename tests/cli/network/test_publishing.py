@@ -10,8 +10,8 @@ import pytest
 from noria.execution.spec.upgrades import Upgrade
 from noria.light.genesis import genesis_root_of
 from noria.network.config import TransportConfig
-from noria.network.file_sources import FILE_NAME, read_stored
-from noria.network.network_file import parse_draft, parse_network_file
+from noria.network.joining.file_sources import FILE_NAME, read_stored
+from noria.network.joining.network_file import parse_draft, parse_network_file
 from noria.network.transport import Transport, peer_id
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.stored_chain import StoredChain

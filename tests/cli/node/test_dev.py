@@ -11,7 +11,7 @@ import pytest
 from noria.execution.accounts import dev_accounts
 from tests.cli.command import READY, assert_one_line_error, file_with, hex_strings, noria, noria_dev, rpc
 from tests.node.free_ports import free_port
-from tests.rpc.console_contracts import CONTRACT, FORWARDER, logging
+from tests.rpc.dev.console_contracts import CONTRACT, FORWARDER, logging
 
 pytestmark = pytest.mark.slow
 

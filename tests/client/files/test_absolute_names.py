@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import pytest
 
 from noria import FileNotSent, NativeExecutor
-from noria.client.files.absolute_names import CurrentFolder
+from noria.client.files.inputs.absolute_names import CurrentFolder
 from noria.native.hints import JailHints
-from noria.native.jail.view import View
+from noria.native.jail.mounts.view import View
 from noria.native.machine import Machine
 from tests.cli.command import noria
 from tests.native.jails import require_jail

@@ -7,8 +7,8 @@ from types import FunctionType
 import pytest
 
 from noria import FileNotSent, NativeExecutor
+from noria.client.files.diagnostics.references import HDF5_SIGNATURE
 from noria.client.files.executor_files import ExecutorFiles
-from noria.client.files.references import HDF5_SIGNATURE
 from tests.native.jails import require_jail
 
 VIEW = Path("data/view.h5")

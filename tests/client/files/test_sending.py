@@ -22,10 +22,10 @@ from noria import (
     MalformedResult,
     SandboxWarning,
 )
-from noria.client.files import hashing, snapshot
-from noria.client.files.arguments import paths_in
 from noria.client.files.errors import NeedsOwnUnit
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.inputs import hashing, snapshot
+from noria.client.files.inputs.arguments import paths_in
 from noria.client.files.map_files import MapFiles
 from noria.client.files.renaming import CURRENT, OUTER
 from noria.work.capture.recipes import StepRef, encode_with_refs
@@ -178,7 +178,7 @@ def test_files_is_a_list():
 
 
 def test_the_limits_count_shared_files_and_arguments_together(monkeypatch):
-    monkeypatch.setattr("noria.client.files.trees.FILES_MAX", 3)
+    monkeypatch.setattr("noria.client.files.inputs.trees.FILES_MAX", 3)
     assert sent(A, files=["data"]) == DATA
     with pytest.raises(CannotTravel, match=r"at most [\d,]+ files"):
         sent(Path("../outside.txt"), files=["data"])

@@ -14,7 +14,7 @@ from noria.cluster.messages import Offer
 from noria.cluster.miner.work import ResourceNeed
 from noria.native.connections.destinations import AllowList, parse_destinations
 from noria.node.services.batch import digest_of
-from noria.operate.miner.batch_trial import check_offer
+from noria.operate.miner.jobqueue.batch_trial import check_offer
 from tests.cluster.jobqueue.tables import profile
 from tests.cluster.jobqueue.world import World
 

@@ -14,7 +14,7 @@ from noria.node.config import NodeConfig
 from noria.node.services.batch import SITE, save_site
 from noria.node.services.fleet import agents_host
 from noria.node.storage.node_folder import NodeFolder
-from noria.operate.miner.batch_site import dialling_first, find_site
+from noria.operate.miner.jobqueue.batch_site import dialling_first, find_site
 from noria.primitives.errors import BadArgument
 from tests.cluster.jobqueue.tables import profile
 from tests.cluster.jobqueue.trial_peer import PEER

@@ -10,7 +10,7 @@ from noria.cluster.jobqueue.jobs import BatchJobTracker
 from noria.cluster.jobqueue.queue import BatchFailure, BatchSystemSilent, QueueEntry
 from noria.cluster.miner.snapshot import FleetStatus
 from noria.cluster.tickets import TicketStore
-from noria.operate.miner import trial_job
+from noria.operate.miner.jobqueue import trial_job
 from tests.cluster.jobqueue.tables import profile
 from tests.cluster.jobqueue.trial_peer import PEER
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from noria.consensus.fork_choice import BlockNode, genesis_node
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.primitives.types import Hash32
 
 Tree = dict[Hash32, BlockNode]

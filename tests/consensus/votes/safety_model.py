@@ -13,11 +13,11 @@ import time
 from dataclasses import dataclass, field
 from random import Random
 
-from noria.consensus.finality import FinalityState, count_vote, enter_epoch, genesis_finality
 from noria.consensus.parameters import DEVNET
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
-from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import FinalityState, count_vote, enter_epoch, genesis_finality
+from noria.consensus.votes.messages import AggregatedVote, Checkpoint, Vote
+from noria.consensus.votes.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.world import address, bls_key

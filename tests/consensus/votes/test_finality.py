@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.consensus.finality import (
+from noria.consensus.parameters import DEVNET
+from noria.consensus.votes.finality import (
     FinalityState,
     ForeignVote,
     Tally,
@@ -15,9 +16,8 @@ from noria.consensus.finality import (
     genesis_finality,
     tally_for,
 )
-from noria.consensus.parameters import DEVNET
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.messages import AggregatedVote, Checkpoint, Vote
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.votes.voter_sets import voters

@@ -24,7 +24,7 @@ from noria.consensus.fork_choice import (
     unviable,
 )
 from noria.consensus.parameters import DEVNET
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.primitives.types import Hash32
 from tests.consensus.votes.block_trees import FINAL, GENESIS, Tree, grow, root, set_checkpoints
 

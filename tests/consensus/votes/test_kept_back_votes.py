@@ -10,13 +10,13 @@ from collections.abc import Sequence
 
 import pytest
 
-from noria.consensus.finality import FinalityState, count_vote, enter_epoch, genesis_finality
 from noria.consensus.fork_choice import BlockNode, choose_head, descends, final_checkpoint, genesis_node
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slots import epoch_of, first_slot
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
-from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import FinalityState, count_vote, enter_epoch, genesis_finality
+from noria.consensus.votes.messages import AggregatedVote, Checkpoint, Vote
+from noria.consensus.votes.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.votes.voter_sets import voters
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from noria.consensus.finality import Tally
-from noria.consensus.majority import deserted, has_majority, may_be_deserted
 from noria.consensus.parameters import DEVNET
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.finality import Tally
+from noria.consensus.votes.majority import deserted, has_majority, may_be_deserted
+from noria.consensus.votes.messages import Checkpoint
 from noria.consensus.weight import Snapshot
 from tests.consensus.votes.block_trees import FINAL, GENESIS, grow, root, set_checkpoints
 from tests.consensus.votes.voter_sets import voters

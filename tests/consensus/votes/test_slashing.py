@@ -39,7 +39,7 @@ from noria.consensus.slashing import (
     surrounds,
 )
 from noria.consensus.state import MinerRecord
-from noria.consensus.votes import SIGNERS_MAX, Checkpoint, Vote, vote_message
+from noria.consensus.votes.messages import SIGNERS_MAX, Checkpoint, Vote, vote_message
 from noria.consensus.wire import FieldOutOfRange, Reader, TooManyItems
 from noria.primitives import rlp
 from noria.primitives.keys import BlsSecretKey

@@ -9,8 +9,8 @@ import pytest
 from noria.consensus.fork_choice import BlockNode, checkpoint, choose_head, genesis_node
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slots import last_waiting_slot
-from noria.consensus.vote_leader import ForkChoiceView, leader_deadline, may_follow, vote_leader
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
+from noria.consensus.votes.vote_leader import ForkChoiceView, leader_deadline, may_follow, vote_leader
 from noria.consensus.weight import Snapshot, SnapshotRow
 from tests.cases import CASES
 

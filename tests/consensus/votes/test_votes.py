@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria import _core
-from noria.consensus.alarms import Alarm, alarm_message, check_alarm, decode_alarm, encode_alarm
 from noria.consensus.bitfield import bits_of, positions_of
+from noria.consensus.certificates.alarms import Alarm, alarm_message, check_alarm, decode_alarm, encode_alarm
 from noria.consensus.signatures import BLS, SignatureScheme
-from noria.consensus.votes import (
+from noria.consensus.votes.messages import (
     AGGREGATES_MAX,
     SIGNERS_MAX,
     VOTERS_MAX,

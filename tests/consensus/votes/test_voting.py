@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.consensus.finality import Tally, genesis_finality
 from noria.consensus.fork_choice import BlockNode, genesis_node
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slashing import slashable
-from noria.consensus.votes import Checkpoint, Vote
-from noria.consensus.voting import (
+from noria.consensus.votes.finality import Tally, genesis_finality
+from noria.consensus.votes.messages import Checkpoint, Vote
+from noria.consensus.votes.voting import (
     Abstain,
     AbstainReason,
     Cast,

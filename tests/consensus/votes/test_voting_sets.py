@@ -5,10 +5,10 @@ from fractions import Fraction
 
 import pytest
 
-from noria.consensus.finality import checkpoint_pair, count_vote, enter_epoch, genesis_finality
 from noria.consensus.parameters import DEVNET
-from noria.consensus.votes import AggregatedVote
-from noria.consensus.voting_sets import Pair, VotingSet
+from noria.consensus.votes.finality import checkpoint_pair, count_vote, enter_epoch, genesis_finality
+from noria.consensus.votes.messages import AggregatedVote
+from noria.consensus.votes.voting_sets import Pair, VotingSet
 from noria.consensus.weight import Snapshot
 from tests.consensus.votes.voter_sets import voters
 

@@ -8,8 +8,8 @@ import pytest
 from noria.execution.contract import MinerRegistry
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.market.registry_changes import send_change
-from noria.operate.miner.leaving import pay_out
-from noria.operate.miner.resume import NOT_REGISTERED, restore_bond
+from noria.operate.miner.registry.leaving import pay_out
+from noria.operate.miner.registry.resume import NOT_REGISTERED, restore_bond
 from tests.contracts.court import BOND, court_spec
 from tests.contracts.market import STRANGER, key_of
 from tests.contracts.network import SMALL, Reverted, address, bls_key, network_spec, possession, with_defences

@@ -1,4 +1,4 @@
-"""The conversations whose prompts `tests/record_families.py` records, each with its tools."""
+"""The conversations whose prompts `tests/inference/record_families.py` records, each with its tools."""
 
 QUESTION = {"role": "user", "content": " Is it cold in Zürich?\n"}
 SYSTEM = {"role": "system", "content": "Be brief. "}

@@ -15,7 +15,7 @@ from noria.inference.engine.tokeniser import Tokeniser
 from tests.cases import CASES
 from tests.inference.engine.conversations import CONVERSATIONS
 from tests.inference.engine.vocabularies import blob_of, weightless
-from tests.model_families import tokeniser
+from tests.inference.model_families import tokeniser
 
 RECORDED = json.loads(Path(__file__).with_name("recorded_prompts.json").read_text())
 CHATML, LLAMA = "<|im_start|>assistant\n", "<|start_header_id|>assistant<|end_header_id|>"

@@ -18,7 +18,7 @@ from noria.inference.engine.program import GUEST, GUIDED_GUEST
 from noria.inference.engine.units import AnswerUnit, CheckUnit
 from noria.inference.models.store import InstalledModel, ModelStore
 from tests.cases import CASES
-from tests.tiny_model import install_tiny
+from tests.inference.tiny_model import install_tiny
 
 
 @pytest.fixture(scope="module", params=[False, True], ids=["plain", "guided"])

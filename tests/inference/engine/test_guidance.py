@@ -16,7 +16,7 @@ from noria.inference.engine.units import AnswerUnit, CheckUnit
 from noria.inference.models.importer import import_model
 from noria.inference.models.store import ModelStore
 from tests.cases import CASES
-from tests.tiny_model import CONFIG, weights, write_folder, write_safetensors
+from tests.inference.tiny_model import CONFIG, weights, write_folder, write_safetensors
 from tests.work.model_modules import BEST, TOKENS, scores_command, steps, with_blobs
 
 A, B, C = b"abc"

@@ -12,7 +12,7 @@ from noria.inference.engine.formats import RECORD, VERDICT, Kind, decode_input, 
 from noria.inference.engine.units import AnswerUnit
 from tests.cases import CASES
 from tests.inference.engine.vocabularies import weightless
-from tests.tiny_model import TEMPLATE
+from tests.inference.tiny_model import TEMPLATE
 
 MODEL = weightless()
 TURN = "<|im_start|>user\nHi<|im_end|>\n<|im_start|>assistant\n"

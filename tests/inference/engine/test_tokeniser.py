@@ -16,7 +16,7 @@ from noria.inference.engine.errors import InvalidTokeniser
 from noria.inference.engine.tokeniser import Tokeniser
 from tests.cases import CASES
 from tests.inference.engine.vocabularies import TINY, blob_of
-from tests.model_families import tokeniser as family_tokeniser
+from tests.inference.model_families import tokeniser as family_tokeniser
 
 PIECES = [
     *(

@@ -3,7 +3,7 @@
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.engine.tokeniser import Tokeniser
 from noria.inference.engine.vocabulary import tokeniser_blob
-from tests import tiny_model
+from tests.inference import tiny_model
 
 TINY = tiny_model.tokeniser()
 

@@ -8,7 +8,7 @@ from tests.inference.gateway.miners import load
 from tests.inference.gateway.serving import Served
 from tests.inference.streaming.conftest import patience  # noqa: F401
 from tests.inference.streaming.world import a_world
-from tests.tiny_model import install_tiny
+from tests.inference.tiny_model import install_tiny
 
 
 @pytest.fixture(scope="session")

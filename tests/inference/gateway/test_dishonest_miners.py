@@ -20,7 +20,7 @@ from noria.inference.models.store import ModelStore
 from tests.inference.gateway.miners import Pool, altering, broken, hanging, lazy, load, with_true_hashes
 from tests.inference.gateway.serving import TOKENS, answer_of, read
 from tests.inference.streaming.world import until
-from tests.tiny_model import weights, write_folder, write_safetensors
+from tests.inference.tiny_model import weights, write_folder, write_safetensors
 
 pytestmark = pytest.mark.slow
 

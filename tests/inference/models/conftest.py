@@ -6,7 +6,7 @@ import pytest
 
 from noria.inference.models import machine
 from noria.inference.models.store import ModelStore
-from tests.tiny_model import write_folder
+from tests.inference.tiny_model import write_folder
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from noria.inference.models.files import HEADER_BYTES_MAX
 from noria.inference.models.gguf_header import _ENCODINGS, read_header
 from noria.inference.models.importer import read_source
 from tests.cases import CASES
-from tests.gguf_copy import write_gguf
-from tests.model_families import write_family
-from tests.tiny_model import weights, write_safetensors
+from tests.inference.gguf_copy import write_gguf
+from tests.inference.model_families import write_family
+from tests.inference.tiny_model import weights, write_safetensors
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 269060552\n"
 NORM = "model.norm.weight"

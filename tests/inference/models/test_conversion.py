@@ -18,9 +18,9 @@ from noria.inference.models.builtin import BUILT_IN
 from noria.inference.models.hugging_face_tokeniser import _LLAMA_WORDS
 from noria.inference.models.importer import SAMPLE, import_model, read_source
 from noria.inference.models.source import Settings
-from tests.gguf_copy import read_tensors, write_gguf
-from tests.model_families import write_weights
-from tests.tiny_model import CONFIG, TEMPLATE, tokeniser, weights, write_folder, write_safetensors
+from tests.inference.gguf_copy import read_tensors, write_gguf
+from tests.inference.model_families import write_weights
+from tests.inference.tiny_model import CONFIG, TEMPLATE, tokeniser, weights, write_folder, write_safetensors
 
 
 def replace_tensors(folder, change):

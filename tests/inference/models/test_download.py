@@ -13,8 +13,8 @@ from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.download import BuiltIn, PinnedFile, download
 from noria.inference.models.errors import DownloadFailed, HubUnreachable, ModelTooLarge, UnknownModel
 from noria.inference.models.names import name_of_file
-from tests import model_download
 from tests.cli.command import noria_here
+from tests.inference import model_download
 
 WEIGHTS = "model.safetensors"
 COMMIT = "c0" * 20

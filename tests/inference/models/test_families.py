@@ -1,4 +1,4 @@
-"""Llama 3.2, Qwen 2.5 and Qwen 3 give the logits that `tests/record_families.py` got from `transformers`."""
+"""Llama 3.2, Qwen 2.5 and Qwen 3 give the logits that `record_families.py` got from `transformers`."""
 
 import json
 from pathlib import Path
@@ -14,8 +14,8 @@ from noria.inference.models.importer import import_model, read_source
 from noria.inference.models.rotary import LlamaScaling
 from noria.inference.models.source import Settings
 from noria.work.units.ids import blob_id
-from tests.gguf_copy import read_tensors, write_gguf
-from tests.model_families import CONFIGS, tokens_of, write_family, write_weights
+from tests.inference.gguf_copy import read_tensors, write_gguf
+from tests.inference.model_families import CONFIGS, tokens_of, write_family, write_weights
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from noria.inference.models import errors, machine
 from noria.inference.models.importer import import_model
 from noria.inference.models.store import ModelStore, is_intact
 from noria.work.units.ids import blob_id
-from tests.tiny_model import install_tiny, write_folder
+from tests.inference.tiny_model import install_tiny, write_folder
 
 KILLED_INSTALL = """
 import itertools, os, pathlib, shutil, signal, sys

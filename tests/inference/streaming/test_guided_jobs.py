@@ -13,7 +13,7 @@ from noria.operate.receipt_rerun import CannotRerun, rerun
 from noria.oracle.observer_sandbox import FunctionSandbox, SandboxUnavailable
 from tests.contracts.network import up_to_wages, without_wages
 from tests.inference.streaming.world import PROMPT, ask, new_answer
-from tests.tiny_model import install_tiny
+from tests.inference.tiny_model import install_tiny
 
 
 @pytest.mark.long

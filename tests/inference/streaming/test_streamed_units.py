@@ -24,7 +24,7 @@ from noria.work.units.ids import blob_id, unit_id
 from noria.work.units.receipts import Status
 from tests.contracts.network import SMALL, up_to_wages
 from tests.inference.streaming.world import PRICE, ask, new_answer, until
-from tests.node.bounds import BOUNDS, containers
+from tests.node.hostile.bounds import BOUNDS, containers
 
 pytestmark = pytest.mark.slow
 

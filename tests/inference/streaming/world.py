@@ -11,7 +11,7 @@ from unittest.mock import patch
 from noria.bindings.access import MinerContact
 from noria.bindings.market.views import read_assignments, read_rules
 from noria.bindings.sending import TransactionSender
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.client.job.setup import Connected
 from noria.client.wallet import Wallet
 from noria.inference.engine.answer import Answer

@@ -15,15 +15,15 @@ from noria.market.jury import duty
 from noria.market.miner.pause import PAUSE_FILE, Pause
 from noria.operate.miner.events import CourtEvents, EventReporter, court_lines
 from noria.operate.miner.onboarding import report_shares
-from noria.operate.miner.registration import with_reserve
-from noria.operate.miner.resume import restore_bond
+from noria.operate.miner.registry.registration import with_reserve
+from noria.operate.miner.registry.resume import restore_bond
 from noria.primitives.types import NOR
 from tests.chain.harness import PROGRAM, Machine
 from tests.contracts.court import FALSE, TRUE, Court, court_spec
 from tests.contracts.market import PINNED, REQUESTER, STRANGER, key_of
 from tests.contracts.network import address
 from tests.market.jury.machines import InProcessEngines, juror
-from tests.node.bounds import BOUNDS, containers
+from tests.node.hostile.bounds import BOUNDS, containers
 from tests.work.modules import turns
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from noria.consensus.certificate import Certificate
+from noria.consensus.certificates.certificate import Certificate
 from noria.market.inline_folders import pack_inline
 from noria.market.messages import PIECE_BYTES_MAX, BytesPart, PutChunks, Stored, Stream, Unit
 from noria.market.miner import self_check

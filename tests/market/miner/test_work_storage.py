@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.chain.work_quota import FILE_OVERHEAD_BYTES
+from noria.chain.certificates.work_quota import FILE_OVERHEAD_BYTES
 from tests.market.miner.input_runs import SIZE, approve_next, run
 from tests.market.miner.working_units import working
 from tests.market.miner.world import a_miner

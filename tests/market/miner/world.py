@@ -17,7 +17,7 @@ from noria.bindings.typed_data import (
     sign_session,
     sign_voucher,
 )
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.market.messages import (
     Allow,
     Approval,

@@ -14,8 +14,8 @@ from noria.cluster.native.offers import MIRROR, need_of, place_of
 from noria.native.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
 from noria.native.client.commands.packages import PackageOption, warn_of_missing_packages
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.matchmaking.search import upgrade_advice
 from noria.native.client.reports import CallReport
-from noria.native.client.search import upgrade_advice
 from noria.native.machine import MachineFailure
 from noria.native.outputs import split_output
 from noria.native.packages import Packages

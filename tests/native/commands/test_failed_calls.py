@@ -10,11 +10,11 @@ import pytest
 
 from noria import NativeExecutor, OutOfFuel, ProgramFailed
 from noria.native.calls import Call
-from noria.native.client.failed_files import save_kept_files, tail_notes
+from noria.native.client.files.failed_files import save_kept_files, tail_notes
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.reports import CallReport
-from noria.native.jail import tails
-from noria.native.jail.tails import TAIL_BYTES, tail_lines
+from noria.native.jail.salvage import tails
+from noria.native.jail.salvage.tails import TAIL_BYTES, tail_lines
 from noria.native.notes import TAIL, connection_lines
 from noria.native.outputs import is_salvage
 from noria.primitives.errors import InvalidOption

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria._core import MachineFailure
-from noria.native.client.software import software_lack
+from noria.native.client.matchmaking.software import software_lack
 from noria.native.conda import environments
 from noria.native.packages.cache import WheelCache
 

@@ -9,8 +9,8 @@ from noria.market.messages import NativeOffer
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import PROGRAM, Call, pack_header
-from noria.native.client.search import MinerOffer
-from noria.native.client.software import SoftwareSurvey
+from noria.native.client.matchmaking.search import MinerOffer
+from noria.native.client.matchmaking.software import SoftwareSurvey
 from noria.native.client.thread import NativeJobThread
 
 HUB = ("hub.noria.test:443",)

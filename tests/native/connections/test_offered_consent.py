@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from noria.market.messages import NativeOffer
 from noria.market.requester.assignment.connection import Connection, NotReachable
-from noria.native.client.consent import consent_lack
-from noria.native.client.search import NativeSearch, NoNativeOffer
+from noria.native.client.matchmaking.consent import consent_lack
+from noria.native.client.matchmaking.search import NativeSearch, NoNativeOffer
 from tests.contracts.market import key_of
 
 MACHINE = NativeOffer(2, 1 << 30, 1 << 30, ["3.12"], True, [])

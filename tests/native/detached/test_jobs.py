@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from noria.cli.job.report import describe_job
-from noria.client.files.details import with_details
+from noria.client.files.inputs.details import with_details
 from noria.client.job import recovery
 from noria.client.receipt_files import JobReceipt
 from noria.client.stored_jobs.progress import progress_values

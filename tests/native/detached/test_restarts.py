@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.client.files.details import with_details
+from noria.client.files.inputs.details import with_details
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id

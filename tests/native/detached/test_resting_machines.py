@@ -8,7 +8,7 @@ from noria.market.miner.pause import Pause
 from noria.market.requester.machine_names import machine_name
 from noria.native.client.detached import job
 from noria.native.client.detached.assignment import PrepaidInbox
-from noria.native.client.sleepers import ASLEEP
+from noria.native.client.matchmaking.sleepers import ASLEEP
 from noria.primitives.times import format_time
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.native.detached.detached_group import group as group

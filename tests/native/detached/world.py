@@ -15,8 +15,8 @@ from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.runner import DetachedRunner
-from noria.native.client.search import MinerOffer, NativeSearch, NoNativeOffer
-from noria.native.client.software import SoftwareSurvey
+from noria.native.client.matchmaking.search import MinerOffer, NativeSearch, NoNativeOffer
+from noria.native.client.matchmaking.software import SoftwareSurvey
 from noria.native.outputs import split_output
 from noria.network.errors import PeerNotConnected
 from tests.contracts.market import REQUESTER, key_of

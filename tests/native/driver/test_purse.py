@@ -9,7 +9,7 @@ import pytest
 from noria.bindings.access import TransactionRefused
 from noria.bindings.market.views import read_floor_price, read_job
 from noria.bindings.sending import CLOSING_GAS_WEI
-from noria.client.purse import purse_refusal
+from noria.client.funding.purse import purse_refusal
 from noria.client.wallet import SponsorUnreached
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.native.calls import FUEL_PER_CORE_SECOND

@@ -10,9 +10,9 @@ from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor, NativeExecutor, Pool, RunChanged
+from noria.client.files.diagnostics.working_names import WorkingNameSearch
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.renaming import UNCHANGED
-from noria.client.files.working_names import WorkingNameSearch
 from noria.work.files.manifest import Entry, Folder
 from tests.cli import command
 from tests.native.jails import require_jail

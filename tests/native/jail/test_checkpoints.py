@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 
 from noria._core import MachineFailure
 from noria.native.calls import Call
-from noria.native.jail import checkpoints
 from noria.native.jail.exchange import Exchange, LimitReached
 from noria.native.jail.folder import DETAILS
-from noria.native.jail.leftovers import spool_files
+from noria.native.jail.salvage import checkpoints
+from noria.native.jail.salvage.leftovers import spool_files
 from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.results.decode import MalformedResult

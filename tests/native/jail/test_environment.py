@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from noria.native.calls import JAILS_VARIABLES, Call, InvalidCall, pack_header, split_input
-from noria.native.jail import view
+from noria.native.jail.mounts import view
 from tests.native.jails import source_of
 
 ENV = (("LD_LIBRARY_PATH", "/job/lib"), ("OMP_NUM_THREADS", "7"), ("PYTHONHASHSEED", "5"), ("TZ", "XYZ-3"))

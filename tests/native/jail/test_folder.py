@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from noria._core import MachineFailure
-from noria.client.files.advice import advise
+from noria.client.files.diagnostics.advice import advise
 from noria.client.files.renaming import UNCHANGED
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.calls import Call, InvalidCall, pack_header

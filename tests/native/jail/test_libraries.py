@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.native.jail.libraries import needed_libraries
+from noria.native.jail.mounts.libraries import needed_libraries
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")]
 

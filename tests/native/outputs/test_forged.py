@@ -19,9 +19,9 @@ from noria.client.job.warnings import MachineTrouble
 from noria.cluster.native.offers import MIRROR, need_of, place_of
 from noria.native.bootstrap import appendix
 from noria.native.calls import Call, InvalidCall, pack_header
-from noria.native.client.declared import save_outputs
-from noria.native.client.search import upgrade_advice
-from noria.native.client.software import software_lack
+from noria.native.client.files.declared import save_outputs
+from noria.native.client.matchmaking.search import upgrade_advice
+from noria.native.client.matchmaking.software import software_lack
 from noria.native.jail.declared import APPENDIX, LISTING
 from noria.primitives.errors import InvalidOption
 from noria.work.files.manifest import Entry, Folder

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from noria.client.errors import ProgramFailed
-from noria.client.files.advice import STAYED_BEHIND
+from noria.client.files.diagnostics.advice import STAYED_BEHIND
 from noria.client.files.unit_files import UnitFiles
 from noria.market.requester import machine_names
 from noria.native.calls import split_input

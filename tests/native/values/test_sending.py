@@ -11,7 +11,7 @@ import pandas as pd
 import pytest
 
 from noria import ArchiveTooLarge, CannotTravel
-from noria.client.files.hashing import Version, hash_file
+from noria.client.files.inputs.hashing import Version, hash_file
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.native.bootstrap.appendix import APPENDED, EXTENSION, NAME
 from noria.native.client.functions import NativeFunction

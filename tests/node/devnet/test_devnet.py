@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from examples.render.scene import Tile, noria
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.parameters import DEVNET
 from noria.node.config_sources import load_config

@@ -10,10 +10,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.network.errors import DialFailed
-from noria.network.outbound import OutboundPolicy, address_group
-from noria.network.peer_exchange import PeerExchange
-from noria.network.peer_lists import (
+from noria.network.discovery.outbound import OutboundPolicy, address_group
+from noria.network.discovery.peer_exchange import PeerExchange
+from noria.network.discovery.peer_lists import (
     PEERS_MAX,
     PeerRecord,
     SocketAddress,
@@ -21,6 +20,7 @@ from noria.network.peer_lists import (
     encode_peers,
     encode_peers_request,
 )
+from noria.network.errors import DialFailed
 from noria.network.transport import Request, Verdict
 from noria.node.config import NodeConfig
 from noria.node.discovery.known_peers import KNOWN_MAX, KnownPeers

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria.network.cards import ContactCard, Relay
-from noria.network.peer_lists import read_address
+from noria.network.discovery.cards import ContactCard, Relay
+from noria.network.discovery.peer_lists import read_address
 from noria.network.peers import CIRCUIT, PeerInfo
 from noria.node.discovery.punching import HolePuncher
 from noria.primitives.concurrency.background import loop_time

@@ -6,11 +6,17 @@ from ipaddress import ip_address
 
 import pytest
 
-from noria.network import dial_back
 from noria.network.config import Budget, ProtocolSpec
-from noria.network.dial_back import DialBack, DialBackServer, decode_dial_back, encode_dial_back, encode_ports
+from noria.network.discovery import dial_back
+from noria.network.discovery.dial_back import (
+    DialBack,
+    DialBackServer,
+    decode_dial_back,
+    encode_dial_back,
+    encode_ports,
+)
+from noria.network.discovery.peer_lists import SocketAddress
 from noria.network.errors import Refusal, RequestRefused
-from noria.network.peer_lists import SocketAddress
 from noria.network.transport import Request, Transport
 from noria.node.discovery import reachability
 from noria.node.discovery.isolation import explain_isolation

@@ -10,9 +10,9 @@ import pytest
 
 from noria.execution.spec.chain_spec import GROUP_KIND
 from noria.network.config import RelayLimits
-from noria.network.dial_back import DialBack, DialBackServer, decode_ports, encode_dial_back
+from noria.network.discovery.dial_back import DialBack, DialBackServer, decode_ports, encode_dial_back
+from noria.network.discovery.peer_lists import read_address, spread
 from noria.network.errors import ProtocolUnsupported, ReservationFailed
-from noria.network.peer_lists import read_address, spread
 from noria.network.peers import PeerInfo
 from noria.network.transport import peer_id
 from noria.node.discovery import punching, service

@@ -11,13 +11,13 @@ import pytest
 from noria.bindings.sending import send_transaction
 from noria.cli.job.run import BUDGET
 from noria.cli.wallet.funds import draw_faucet
-from noria.client import public_faucets
+from noria.client.funding import public_faucets
+from noria.client.funding.sponsors import PaymentUnconfirmed
 from noria.client.job.setup import GAS_WEI, Connected, fund
 from noria.client.providers import node_errors
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, PublicNetwork, save_network
-from noria.client.sponsors import PaymentUnconfirmed
 from noria.client.wallet import FaucetsDecline, NoFaucet, Wallet, request_funds
 from noria.datasets.owner.offer import _fund_new_account
 from noria.execution.spec.parameters import mainnet_parameters
@@ -29,7 +29,7 @@ from noria.node.faucet import bond_payment
 from noria.operate.miner import onboarding
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.onboarding import GAS_RESERVE, MinerOnboarding
-from noria.operate.miner.registration import with_reserve
+from noria.operate.miner.registry.registration import with_reserve
 from noria.operate.servers.child_roles import _provide
 from noria.oracle.client.account import OracleAccount
 from noria.primitives.amounts import parse_amount

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from noria.bindings.members import is_member, read_objectors, retire
 from noria.bindings.sending import TransactionSender
-from noria.client.sponsors import read_outcome, seek_admission
+from noria.client.funding.sponsors import read_outcome, seek_admission
 from noria.market.sponsorship import CONTEXT, Admit, Admitted, Outcome, Pending
 from noria.node.group import admissions
 from noria.node.group import issued as store

@@ -18,7 +18,7 @@ from noria.node.errors import InvalidConfiguration
 from noria.node.full import FullNode
 from noria.node.storage.bls_keystore import write_keystore
 from noria.node.storage.data_dir import save_spec, store_path
-from noria.operate.miner.registration import register_call
+from noria.operate.miner.registry.registration import register_call
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import NOR

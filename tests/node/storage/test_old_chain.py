@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from noria.chain.group_consent import declare_lost, read_lost
+from noria.chain.group.consent import declare_lost, read_lost
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.storage.old_chain import Rejoining, free_name, read_rejoining
 

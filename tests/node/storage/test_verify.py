@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from noria.chain.blocks.store import BlockBody, BlockStore, StoredBlock
-from noria.chain.unit_runner import PoolRunner
+from noria.chain.certificates.unit_runner import PoolRunner
 from noria.cli.node.chain import verification_output
 from noria.consensus.blocks import Block, decode_block, encode_block, signed
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.node.storage import verify
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.verify import (

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.execution.spec.forks import FORKS, SCIENCE
 from noria.node.sync import input_transfer
 from tests.chain import harness

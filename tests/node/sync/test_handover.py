@@ -17,8 +17,8 @@ from noria.network.errors import Refusal
 from noria.network.light import CLIENT_AGENT
 from noria.node.sync.checkpoint import start
 from noria.node.voters import handover_problem, paired_epochs
-from noria.operate.miner.registration import register_call, unbond_call
-from noria.operate.miner.voters import LEAVING_EPOCHS, describe_voting
+from noria.operate.miner.registry.registration import register_call, unbond_call
+from noria.operate.miner.registry.voters import LEAVING_EPOCHS, describe_voting
 from noria.primitives.types import NOR
 from tests.chain.harness import PARAMETERS, address, key
 from tests.chain.transfers import transfer

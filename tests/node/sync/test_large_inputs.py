@@ -16,11 +16,11 @@ import pytest
 
 from noria.chain.blocks import import_queue
 from noria.chain.blocks.import_queue import ReceivedBlock
-from noria.chain.certificate_checker import CheckState
+from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.verify_budget import VerifyBudget
 from noria.chain.validation_outcome import Ignored
-from noria.chain.verify_budget import VerifyBudget
-from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.blocks import Block, encode_block, make_block, signed
+from noria.consensus.certificates.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.parameters import LARGE_INPUT_BYTES_MAX
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.validity import Accepted, InputMissing, Rejected

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from noria.chain import pruning
-from noria.chain.group_consent import declare_lost, withdraw_lost
+from noria.chain.group.consent import declare_lost, withdraw_lost
 from noria.chain.pruning import Retention
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.storage.old_chain import read_rejoining

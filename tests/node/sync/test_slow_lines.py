@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria.consensus.large_inputs import CHUNK_BYTES_MAX
+from noria.consensus.certificates.large_inputs import CHUNK_BYTES_MAX
 from noria.consensus.validity import InputMissing
 from noria.network.state import messages
 from noria.network.state.download import REQUESTS_MAX

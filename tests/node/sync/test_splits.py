@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.chain import pruning, validator_duties
+from noria.chain import pruning
+from noria.chain.validator import duties as validator_duties
 from noria.execution.spec.chain_spec import PUBLIC_KIND
-from noria.network.steps import steps_protocol
+from noria.network.joining.steps import steps_protocol
 from noria.node.group.genesis import PARAMETERS
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.storage.old_chain import Rejoining, read_rejoining

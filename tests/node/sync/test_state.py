@@ -19,7 +19,7 @@ from noria.primitives import rlp
 from tests.cases import CASES
 from tests.execution.transfers import assert_follows, genesis, grow, open_engine, payload
 from tests.network.memory import MemoryNetwork
-from tests.node.forge import spoiled
+from tests.node.hostile.forge import spoiled
 from tests.virtual_time import run_virtually
 
 pytestmark = pytest.mark.slow

@@ -24,12 +24,12 @@ from noria.light.headers import HeaderChain
 from noria.light.step_messages import LAST_EPOCH, Wanted
 from noria.light.steps import check_step, read_step
 from noria.network.errors import RequestRefused
-from noria.network.first_checkpoint import establish
-from noria.network.steps import StepFollower, steps_protocol
+from noria.network.joining.first_checkpoint import establish
+from noria.network.joining.steps import StepFollower, steps_protocol
 from noria.node.devnet.layout import load_network
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.sync.step_service import StepService
-from noria.operate.miner.registration import unbond_call
+from noria.operate.miner.registry.registration import unbond_call
 from noria.primitives.types import NOR
 from tests.chain.harness import PARAMETERS, Machine, chain_of, fast_network, running
 from tests.chain.transfers import transfer

@@ -15,10 +15,10 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.fork_choice import BlockNode
 from noria.consensus.validity import Accepted, Postponed, Rejected
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
+from noria.network.discovery.outbound import OutboundPolicy
 from noria.network.errors import PeerNotConnected
 from noria.network.messages import ForkId, PeerStatus, decode_range, encode_blocks, encode_status
-from noria.network.outbound import OutboundPolicy
 from noria.network.peers import PeerEventKind, PeerId
 from noria.network.topics import protocol_specs, topic_specs
 from noria.network.transport import Request

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from noria.bindings.market.values import Job, JobState, MinerTerms
-from noria.operate.miner import ask_price
-from noria.operate.miner.ask_price import MarketPrices, price_warning, read_market_prices
+from noria.operate.miner.registry import ask_price
+from noria.operate.miner.registry.ask_price import MarketPrices, price_warning, read_market_prices
 from noria.primitives.types import Address, Hash32, Wei
 
 FLOOR = 10**6

@@ -9,7 +9,7 @@ import pytest
 
 from noria.client.providers.rpc_access import ChainFacts
 from noria.execution.system_contracts import MINER_REGISTRY
-from noria.operate.miner.leaving import ENDS_THE_CHAIN, leave_registry, start_unbonding
+from noria.operate.miner.registry.leaving import ENDS_THE_CHAIN, leave_registry, start_unbonding
 from noria.primitives.errors import OperationError
 from tests.contracts.market import Market, key_of, market_spec
 from tests.contracts.network import address, up_to_wages, with_handover
@@ -30,7 +30,9 @@ def access(tmp_path, request):
 
 async def test_the_announced_date_is_the_registrys_and_only_the_last_miner_is_warned(access, monkeypatch):
     head = await access.head()
-    monkeypatch.setattr("noria.operate.miner.leaving.time", SimpleNamespace(time=lambda: head.timestamp))
+    monkeypatch.setattr(
+        "noria.operate.miner.registry.leaving.time", SimpleNamespace(time=lambda: head.timestamp)
+    )
     reports, agree = [], AsyncMock()
     left = await leave_registry(access, key_of(0), lambda *each: reports.append(each), agree)
     assert left.standing.date_of(left.standing.free_epoch) in agree.call_args[0][0]

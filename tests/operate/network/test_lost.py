@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.chain.group_consent import read_lost
+from noria.chain.group.consent import read_lost
 from noria.node.stall import GroupStall, SilentMiner
 from noria.operate.network.group import lost
 from noria.operate.version import client_version

@@ -26,7 +26,7 @@ from noria.oracle.sources.staleness import PANEL_FRESHNESS, with_age_limits
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR
 from tests.network.memory import MemoryNetwork
-from tests.node.bounds import BOUNDS, containers
+from tests.node.hostile.bounds import BOUNDS, containers
 from tests.oracle.chain import MINERS, TEST_ORACLE, oracle_chain, with_miners
 from tests.oracle.events import decode_event, topic_of
 from tests.virtual_time import run_virtually

@@ -6,19 +6,19 @@ from dataclasses import dataclass, field
 
 from noria._core import BlockAttributes
 from noria.chain.blocks.tree import KnownBlock
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.validator_duties import ValidatorDuties
+from noria.chain.certificates.work_archive import WorkArchive
+from noria.chain.validator.duties import ValidatorDuties
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.chain.vote_pool import VotePool
-from noria.chain.work_archive import WorkArchive
-from noria.consensus import votes
 from noria.consensus.blocks import encode_block
-from noria.consensus.finality import enter_epoch
 from noria.consensus.fork_choice import ancestors, descends
 from noria.consensus.lottery import after_block, eta_for, tie_break, vrf_message, wins
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slots import slot_start_seconds
 from noria.consensus.validity import Accepted
-from noria.consensus.voting import due_tally
+from noria.consensus.votes import messages as votes
+from noria.consensus.votes.finality import enter_epoch
+from noria.consensus.votes.voting import due_tally
 from tests.chain import harness
 from tests.simulation.cartel.genesis import EPOCH, PARAMETERS, members_of
 from tests.simulation.cartel.steps import Build, Founders

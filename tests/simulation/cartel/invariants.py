@@ -4,9 +4,9 @@ import asyncio
 
 from noria.consensus.fork_choice import KNOWN_EPOCHS, descends, unviable, with_ancestors
 from noria.consensus.lottery import eta_for, vrf_message, wins
-from noria.consensus.vote_leader import STALLED_EPOCHS, vote_leader
-from noria.consensus.votes import decode_signed_vote
-from noria.consensus.voting import due_tally, unfinalised_ancestors
+from noria.consensus.votes.messages import decode_signed_vote
+from noria.consensus.votes.vote_leader import STALLED_EPOCHS, vote_leader
+from noria.consensus.votes.voting import due_tally, unfinalised_ancestors
 from tests.chain import harness
 from tests.chain.full_rules import compare_short_cuts
 from tests.simulation.cartel.genesis import EPOCH, LONG_STALL, PARAMETERS, QUICK_SECONDS

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from noria.consensus import fork_choice
 from noria.consensus.slots import last_waiting_slot, vote_slot
-from noria.consensus.vote_leader import FREEZE_SLOTS, STALLED_EPOCHS, leader_deadline
+from noria.consensus.votes.vote_leader import FREEZE_SLOTS, STALLED_EPOCHS, leader_deadline
 from tests.chain import harness
 from tests.simulation.cartel import invariants
 from tests.simulation.cartel.cartel import Cartel

@@ -1,8 +1,9 @@
 """Ways to break consensus. Each invariant must catch one of them."""
 
-from noria.chain import consensus_chain, head_selector, leader_round
-from noria.chain.certificate_checker import CertificateChecker
-from noria.chain.validator_duties import ValidatorDuties
+from noria.chain import consensus_chain, head_selector
+from noria.chain.certificates.checker import CertificateChecker
+from noria.chain.validator import leader_round
+from noria.chain.validator.duties import ValidatorDuties
 from noria.consensus.fork_choice import pardoned
 from tests.simulation.cartel.genesis import EPOCH
 

@@ -14,7 +14,7 @@ from noria.bindings.sending import TransactionSender
 from noria.bindings.typed_data import Domain, sign_voucher
 from noria.execution.system_contracts import MINER_REGISTRY, SETTLEMENT
 from noria.market.requester.job_contract import JobContract
-from noria.operate.miner.registration import register_call, unbond_call
+from noria.operate.miner.registry.registration import register_call, unbond_call
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from tests.chain.harness import key

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from noria.chain.blocks.tree import KnownBlock
-from noria.chain.group_consent import pair_epochs
+from noria.chain.group.consent import pair_epochs
 from noria.consensus.blocks import Block
 from tests.simulation.kernel.trace import say
 

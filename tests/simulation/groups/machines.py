@@ -8,7 +8,7 @@ from unittest import mock
 
 from noria.chain.pruning import Retention
 from noria.consensus.state import MinerRecord
-from noria.consensus.votes import Checkpoint, SignedVote
+from noria.consensus.votes.messages import Checkpoint, SignedVote
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.node.sync.checkpoint.start import StartOptions
 from noria.primitives.types import NOR

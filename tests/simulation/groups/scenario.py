@@ -4,7 +4,8 @@ Meanwhile members join, leave and earn weight, and laptops open jobs. One member
 from a copy of its folder. At the end all machines meet again, and must recover without anybody's help.
 """
 
-from noria.chain import idle_pace, pruning
+from noria.chain import pruning
+from noria.chain.group import idle_pace
 from noria.node.sync.checkpoint import start
 from tests.simulation.groups.invariants import check_recovery
 from tests.simulation.groups.life import draw

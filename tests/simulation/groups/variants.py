@@ -3,10 +3,10 @@
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
-from noria.chain import validator_duties
+from noria.chain.validator import duties as validator_duties
 from noria.client.providers.light import folder
-from noria.consensus.absence import MinerAbsence
 from noria.consensus.rules import chain_rules
+from noria.consensus.votes.absence import MinerAbsence
 from noria.node.services.registry_duty import RegistryDuty
 
 

@@ -8,7 +8,7 @@ from functools import cache
 from types import SimpleNamespace
 
 from noria.bindings.sending import TransactionSender
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.client.job.programs import RUNTIME
 from noria.execution.contract import Contract
 from noria.market.protocol import work_protocol

@@ -23,7 +23,7 @@ from noria.hosting.services.messages import service_links
 from noria.hosting.services.probe import await_answer
 from noria.hosting.services.protocol import service_protocol
 from noria.native.connections.policy import ConnectionPolicy
-from noria.native.jail.view import View
+from noria.native.jail.mounts.view import View
 from noria.native.machine import MachineSettings
 from noria.node.services.hosting import assemble_host
 from noria.primitives.concurrency.background import stop_tasks

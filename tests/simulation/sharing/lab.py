@@ -36,8 +36,8 @@ from noria.market.miner.assignment import Assignment
 from noria.market.miner.scheduling.turns import FairShare
 from noria.market.requester.assignment import log_poller, session
 from noria.market.requester.assignment.channel import MinerChannel
-from noria.native.client import remembered
 from noria.native.client.job import runner, watchdog
+from noria.native.client.matchmaking import remembered
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import GIB, now
 from tests.simulation.sharing.chain import BLOCK_SECONDS, Ledger, answering

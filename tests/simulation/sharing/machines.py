@@ -4,7 +4,7 @@ import asyncio
 from contextlib import AsyncExitStack, closing
 
 from noria._core import MachineFailure
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.market.miner.context import MinerContext
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive

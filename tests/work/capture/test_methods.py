@@ -4,7 +4,7 @@ import copyreg
 
 import pytest
 
-from noria.work.capture import methods
+from noria.work.capture.classes import methods
 from noria.work.functions import CannotTravel, capture
 from tests.work.comparison.case import load
 

@@ -22,7 +22,7 @@ from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
 from noria.market.requester.errors import NoAgreement
 from noria.native.client.connections.refusals import NOTE_START
 from noria.native.client.executor import NativeExecutor
-from noria.native.client.failed_files import KEPT_START, TAIL_START
+from noria.native.client.files.failed_files import KEPT_START, TAIL_START
 from noria.native.client.future import NativeFuture
 from noria.native.client.retries.outcome import RAN_ON
 from noria.primitives.errors import OperationError

@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from noria.batch.native.lines import Line
-from noria.client.files.snapshot import steps_of
+from noria.client.files.inputs.snapshot import steps_of
 from noria.native.client.image.zone import command_zone
 from noria.native.client.retries.record import AttemptRecord
 from noria.primitives.disk.file_lock import lock_as_owner

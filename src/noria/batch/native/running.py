@@ -40,11 +40,11 @@ from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.commands.packages import pinned_versions
 from noria.native.client.conda.lock_files import LockedEnvironment
 from noria.native.client.connections.option import owner_list
+from noria.native.client.dependencies.requirements import PackageResolver
 from noria.native.client.detached.option import detach_seconds
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.job.installations import drop_line, lines_to
 from noria.native.client.limits import NativeCallOptions, limits_of
-from noria.native.client.requirements import PackageResolver
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
 from noria.primitives.system import require_linux
 

@@ -15,8 +15,8 @@ from noria.chain.blocks.store import BlockBody, BlockStore, StoredBlock
 from noria.chain.blocks.tree import BlockTree, BlockView, KnownBlock
 from noria.chain.system_call import slot_start
 from noria.consensus.blocks import Block
-from noria.consensus.certificate import WrongInput, check_input
-from noria.consensus.large_inputs import check_chunks
+from noria.consensus.certificates.certificate import WrongInput, check_input
+from noria.consensus.certificates.large_inputs import check_chunks
 from noria.consensus.validity import (
     Accepted,
     BlockState,

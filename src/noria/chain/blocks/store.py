@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.consensus.validity import InputMissing
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.primitives.disk.databases import BUSY_SECONDS, open_database, run_script, transaction
 from noria.primitives.disk.storage_faults import StorageFault, database_files, is_damaged, may_pass, remedy
 from noria.primitives.types import Address, Hash32

@@ -16,8 +16,7 @@ from noria.chain.blocks.store import BlockStore, StoredBlock
 from noria.chain.contract_view import ContractView
 from noria.chain.system_call import positions_in
 from noria.consensus.blocks import Block
-from noria.consensus.certificate import Certificate
-from noria.consensus.finality import FinalityState, Tally
+from noria.consensus.certificates.certificate import Certificate
 from noria.consensus.fork_choice import (
     BlockNode,
     UnknownAncestor,
@@ -30,8 +29,9 @@ from noria.consensus.payloads import PayloadHeader
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.snapshot_encoding import decode_snapshot
 from noria.consensus.validity import BlockState, ChainRules
-from noria.consensus.votes import Checkpoint
-from noria.consensus.voting_sets import VotingSet
+from noria.consensus.votes.finality import FinalityState, Tally
+from noria.consensus.votes.messages import Checkpoint
+from noria.consensus.votes.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, take_snapshot
 from noria.primitives.types import ZERO_HASH, Address, Hash32
 

@@ -10,17 +10,16 @@ the size of the proof data for which it has paid.
 account owns, and ``status.py`` summarises it.
 
 - ``deposits.py`` moves money in. ``recipients.py`` first looks for addresses at which it would be lost, and
-  ``consent.py`` demands that the user names the keepers of a kept child. ``keeper_reports.py`` asks those
-  keepers, and ``hearing.py`` checks what they report.
+  ``keepers/`` demands that the user names the keepers of a kept child, and asks them.
 - ``withdrawals.py`` creates a message in the outbox, and ``claims.py`` has the hub pay it out.
 - ``forcing.py`` sends a transaction through the inbox, and ``entries.py`` pays the price of an entry.
-- ``leaving.py`` forces the withdrawal of all money, and claims it. ``missing_batches.py`` first removes a
-  kept batch that is lost.
+- ``leaving.py`` forces the withdrawal of all money, and claims it. It first removes a kept batch that is
+  lost.
 - ``names.py`` and ``listing.py`` keep this machine's names for children.
 
-A user may skip the child's history (``history_choice.py``). The replica then starts from a snapshot
-(``replicas.py``, ``folders.py``), and deposits, withdrawals and claims need none (``light/``). ``opening.py``
-and ``completion.py`` choose between the two ways.
+A user may skip the child's history (``history/``). The replica then starts from a snapshot, and deposits,
+withdrawals and claims need none (``light/``). ``opening.py`` and ``completion.py`` choose between the two
+ways.
 
 A long operation is a function ``advance``, which `Session.until` calls after each main-chain block. It
 returns the result, a `Wait` with the reason, or None to be called again at once. Meanwhile the session's
@@ -30,7 +29,7 @@ Invariants:
 
 - Each step follows from the replica, because a reorganisation can undo any earlier one.
 - A repeated transaction keeps its nonce, so the operator cannot run both versions.
-- A false batch that a command has found is never skipped (``known_faults.py``).
+- A false batch that a command has found is never skipped (``history/known_faults.py``).
 - An entry of a skipped batch has an unknown outcome: it neither waits, nor counts as left out.
 
 The operations are coroutines on one event loop. `ChildChain` runs that loop in a background thread and blocks

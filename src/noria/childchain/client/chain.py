@@ -11,10 +11,10 @@ from typing import Self
 
 from noria.bindings.access import TransactionResult
 from noria.childchain.client import claims, completion, deposits, forcing, leaving, withdrawals
-from noria.childchain.client.consent import parse_keepers_hash
 from noria.childchain.client.errors import ChildError, StillWaiting, UnknownChild
-from noria.childchain.client.history_choice import USUAL_HISTORY, HistoryChoice
+from noria.childchain.client.history.choice import USUAL_HISTORY, HistoryChoice
 from noria.childchain.client.holdings import Committed
+from noria.childchain.client.keepers.consent import parse_keepers_hash
 from noria.childchain.client.names import NUMBERS, KnownChild, find_child
 from noria.childchain.client.opening import open_session
 from noria.childchain.client.operator_process import run_operator

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from noria.bindings.sending import SEND_SECONDS
-from noria.childchain.client.consent import check_consent, show_keepers
 from noria.childchain.client.entries import entry_price, pay_entry, try_free
 from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed, StateUnknown
-from noria.childchain.client.hearing import hear_keepers
+from noria.childchain.client.keepers.consent import check_consent, show_keepers
+from noria.childchain.client.keepers.hearing import hear_keepers
 from noria.childchain.client.progress import Step
 from noria.childchain.client.recipients import check_child_recipient
 from noria.childchain.client.session import BaseSession, Session, final_child

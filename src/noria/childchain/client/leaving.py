@@ -13,8 +13,8 @@ from noria.childchain.client.claims import Claim, advance_claim, read_claim
 from noria.childchain.client.entries import entry_price
 from noria.childchain.client.errors import ClaimRefused, LeftOut
 from noria.childchain.client.forcing import USUAL_ROOM, await_entry, enqueue, sign_forced
-from noria.childchain.client.missing_batches import past_missing_batch
-from noria.childchain.client.old_withdrawals import ALL_OPTION, describe_skipped
+from noria.childchain.client.history.old_withdrawals import ALL_OPTION, describe_skipped
+from noria.childchain.client.keepers.missing_batches import past_missing_batch
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import read_tokens

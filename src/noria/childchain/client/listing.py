@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from noria.bindings.access import ParentAccess
-from noria.childchain.client.consent import read_roster
+from noria.childchain.client.keepers.consent import read_roster
 from noria.childchain.client.names import KnownChild, find_child, known_children, lookup_child, remember_child
 from noria.childchain.client.session import final_child
 from noria.childchain.hub.keepers import Roster

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from noria.bindings.access import ParentAccess
-from noria.childchain.client.history_choice import HistoryChoice, choose_history
-from noria.childchain.client.known_faults import folder_with_fault
+from noria.childchain.client.history.choice import HistoryChoice, choose_history
+from noria.childchain.client.history.known_faults import folder_with_fault
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.client.light.session import LightSession
 from noria.childchain.client.names import KnownChild
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.session import Ask, BaseSession, Report, Session
 from noria.primitives.keys import PrivateKey
 

@@ -14,10 +14,10 @@ from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.portal.tokens import is_token
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client.errors import ChildError, ChildNotFinal, StateUnknown, UnknownChild
-from noria.childchain.client.history_choice import USUAL_HISTORY, HistoryChoice
+from noria.childchain.client.history.choice import USUAL_HISTORY, HistoryChoice
+from noria.childchain.client.history.old_withdrawals import read_all
 from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.names import KnownChild
-from noria.childchain.client.old_withdrawals import read_all
 from noria.childchain.client.progress import Step
 from noria.childchain.follower.service import HESITATION_SECONDS_MAX, HESITATION_SHARE, Duty, Follower
 from noria.childchain.follower.waits import KEEPERS_STEP, Wait, describe_missing, removal_wait

@@ -6,12 +6,12 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
-from noria.childchain.client.consent import read_roster
 from noria.childchain.client.errors import OperatorFailed
-from noria.childchain.client.hearing import Hearing, hear_keepers
-from noria.childchain.client.history_choice import USUAL_HISTORY, HistoryChoice
+from noria.childchain.client.history.choice import USUAL_HISTORY, HistoryChoice
 from noria.childchain.client.holdings import Holdings
-from noria.childchain.client.keeper_reports import KeeperReport
+from noria.childchain.client.keepers.consent import read_roster
+from noria.childchain.client.keepers.hearing import Hearing, hear_keepers
+from noria.childchain.client.keepers.reports import KeeperReport
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import reach_operator
 from noria.childchain.client.session import Report, final_child

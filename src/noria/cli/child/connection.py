@@ -7,11 +7,11 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from noria.childchain.client.consent import TRUST_OPTION, parse_keepers_hash
+from noria.childchain.client.history.replicas import open_replica
+from noria.childchain.client.keepers.consent import TRUST_OPTION, parse_keepers_hash
 from noria.childchain.client.names import KnownChild, find_child
 from noria.childchain.client.opening import open_session
 from noria.childchain.client.progress import print_step
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.session import BaseSession
 from noria.childchain.replica.chain import Replica
 from noria.cli.shared.child_options import HistoryOptions

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.childchain.client import completion, deposits, withdrawals
-from noria.childchain.client.consent import check_consent
+from noria.childchain.client.keepers.consent import check_consent
 from noria.childchain.client.names import find_child
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import BaseSession, Session

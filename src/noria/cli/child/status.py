@@ -9,10 +9,10 @@ from typing import Annotated
 
 import typer
 
-from noria.childchain.client.consent import describe_keeper, describe_trust
+from noria.childchain.client.history.old_withdrawals import ALL_OPTION, describe_skipped
+from noria.childchain.client.keepers.consent import describe_keeper, describe_trust
 from noria.childchain.client.listing import LISTED_MAX, name_child, read_children
 from noria.childchain.client.names import check_name
-from noria.childchain.client.old_withdrawals import ALL_OPTION, describe_skipped
 from noria.childchain.client.progress import print_step
 from noria.childchain.client.status import ChildStatus, read_status
 from noria.childchain.hub.keepers import Roster

@@ -13,9 +13,9 @@ from noria.cli.run.display import TERMINAL
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.cli.shared.output import CliOutput
-from noria.client.receipt_enclaves import enclave_values
 from noria.client.receipt_files import CheckedFile, verify_receipt_file
-from noria.client.receipt_payments import ReceiptPayment, read_payment
+from noria.client.receipts.enclaves import enclave_values
+from noria.client.receipts.payments import ReceiptPayment, read_payment
 from noria.operate.receipt_rerun import CannotRerun, rerun
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError

@@ -54,8 +54,8 @@ async def try_batch(
 
     The miner need not run, and no money moves.
     """
-    from noria.operate.miner.batch_site import find_site
-    from noria.operate.miner.batch_trial import try_profiles
+    from noria.operate.miner.jobqueue.batch_site import find_site
+    from noria.operate.miner.jobqueue.batch_trial import try_profiles
     from noria.operate.miner.pythons import check_programs, choose_pythons
 
     with interruptible():

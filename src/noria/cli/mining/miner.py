@@ -21,8 +21,16 @@ from noria.cli.shared.output import CliOutput, json_text
 from noria.cli.shared.quantities import parse_fuel
 from noria.cli.shared.secrets import PasswordFileOption, read_password
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
-from noria.operate.miner.bonding import raise_bond, usual_capacity
-from noria.operate.miner.leaving import (
+from noria.operate.miner.options import CAPACITY_MAX
+from noria.operate.miner.registry.bonding import raise_bond, usual_capacity
+from noria.operate.miner.registry.client import (
+    has_registered_miner,
+    read_earnings,
+    read_identity,
+    read_registration,
+    warn_of_price,
+)
+from noria.operate.miner.registry.leaving import (
     RegistryExit,
     describe_payout,
     describe_wait,
@@ -31,22 +39,14 @@ from noria.operate.miner.leaving import (
     send_command,
     start_unbonding,
 )
-from noria.operate.miner.options import CAPACITY_MAX
-from noria.operate.miner.registration import (
+from noria.operate.miner.registry.registration import (
     NotRegistered,
     register_call,
     send_to_registry,
     standing_of,
 )
-from noria.operate.miner.registry_client import (
-    has_registered_miner,
-    read_earnings,
-    read_identity,
-    read_registration,
-    warn_of_price,
-)
-from noria.operate.miner.resume import end_pause, restore_terms
-from noria.operate.miner.voters import describe_voting
+from noria.operate.miner.registry.resume import end_pause, restore_terms
+from noria.operate.miner.registry.voters import describe_voting
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument

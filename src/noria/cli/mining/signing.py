@@ -6,8 +6,8 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.chain.own_offence import OwnOffence
-from noria.chain.owner_word import give_word
+from noria.chain.validator.own_offence import OwnOffence
+from noria.chain.validator.owner_word import give_word
 from noria.cli.mining.account import ConfigOption, DirOption, MinerChoice
 from noria.cli.shared.command import command
 from noria.cli.shared.confirmation import confirm

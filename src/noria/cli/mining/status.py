@@ -18,8 +18,8 @@ from noria.client.providers.node_url import DEFAULT_URL
 from noria.market.standing import MinerStanding, StandingState
 from noria.operate.miner.agents import fleet_status
 from noria.operate.miner.events import enclave_line
-from noria.operate.miner.registration import NotRegistered
-from noria.operate.miner.registry_client import read_status
+from noria.operate.miner.registry.client import read_status
+from noria.operate.miner.registry.registration import NotRegistered
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.errors import OperationError

@@ -21,7 +21,7 @@ from noria.inference.engine.fuel import step_fuel
 from noria.inference.models.importer import Perplexity
 from noria.inference.models.machine import megabytes
 from noria.inference.models.store import InstalledModel
-from noria.primitives.error_text import describe
+from noria.primitives.diagnostics.error_text import describe
 from noria.primitives.formatting import short_amount
 
 PRICED_TOKENS: Final = 200

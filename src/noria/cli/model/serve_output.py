@@ -15,7 +15,7 @@ from noria.inference.models.builtin import resolve_model
 from noria.inference.models.store import ModelStore
 from noria.node.logs import configure_logging
 from noria.operate.servers.model_server import Service, serve
-from noria.primitives.error_text import DEBUG_VARIABLE
+from noria.primitives.diagnostics.error_text import DEBUG_VARIABLE
 from noria.primitives.text import one_line
 from noria.rpc.http.server import check_address
 from noria.work.runtimes import stderr_progress

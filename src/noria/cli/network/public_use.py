@@ -10,7 +10,7 @@ from noria.cli.shared.columns import fitted_text
 from noria.cli.shared.output import CliOutput, json_text, warn
 from noria.client.providers.public_network import as_locator
 from noria.client.providers.saved_network import GroupNetwork
-from noria.network.file_sources import InvalidLocator, Locator
+from noria.network.joining.file_sources import InvalidLocator, Locator
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
 from noria.operate.network.public_use import public_status, use_public_network

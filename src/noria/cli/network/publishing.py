@@ -20,7 +20,7 @@ from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import format_data
 
 if TYPE_CHECKING:
-    from noria.network.network_file import NetworkFile
+    from noria.network.joining.network_file import NetworkFile
 
 app = typer.Typer()
 

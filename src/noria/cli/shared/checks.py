@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 
 _COLOURS: Final = {"ok": "green", "warn": "yellow", "fail": "red"}
 

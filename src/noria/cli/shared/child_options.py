@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 if TYPE_CHECKING:
-    from noria.childchain.client.history_choice import HistoryChoice
+    from noria.childchain.client.history.choice import HistoryChoice
 
 ChildArgument = Annotated[
     str, typer.Argument(help="The child's number, or its name on this machine.", metavar="CHILD")
@@ -63,6 +63,6 @@ class HistoryOptions:
 
     def read(self) -> HistoryChoice:
         """Return the user's choice, or raise `InvalidUrl`."""
-        from noria.childchain.client.history_choice import HistoryChoice
+        from noria.childchain.client.history.choice import HistoryChoice
 
         return HistoryChoice(self.skip_history, tuple(self.child_node or ()))

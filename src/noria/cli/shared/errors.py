@@ -8,7 +8,7 @@ import traceback
 from typing import Final
 
 from noria.cli.shared.columns import fitted_text
-from noria.primitives.error_text import DEBUG_VARIABLE, describe
+from noria.primitives.diagnostics.error_text import DEBUG_VARIABLE, describe
 from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
 

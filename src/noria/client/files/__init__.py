@@ -8,21 +8,15 @@ for lack of one.
 
 `ExecutorFiles` (`executor_files.py`) is the entry point, and `map_files.py` applies it to a map:
 
-- Sending: `arguments.py` finds the paths, `trees.py` lists them, `names.py` names them, and `hashing.py`
-  hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder. `absolute_names.py` lets a call reach
-  that through the current folder's name, and `outside.py` covers paths outside that folder.
-  `hub` covers the caches of Hugging Face and PyTorch, and `hidden.py` the hidden files that may travel.
-  `details.py` adds the times and execute bits for a jail.
+- Sending: `inputs` finds, names and hashes the paths, and joins them into a folder. `outside.py` covers paths
+  outside the current folder, and `hub` the caches of Hugging Face and PyTorch.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `turns.py` repeats a call whose copy of a file there is outdated.
-  `protected.py` limits the place ``.``, and `advice.py` explains a call's errors.
+  `protected.py` limits the place ``.``.
   `views.py` gives a view further files, and the ``outputs=`` that `declared.py` has checked.
-- Warning: code such as ``if path.exists()`` raises no error for a file that was not sent, and silently
-  computes something else. Each call reports what it looks for (`report.py`), `missing.py` looks for that on
-  this machine, and `lookups.py` warns.
-  `alias_checks.py` and `references.py` cover aliases, and files that refer to other files.
-  `working_names.py` finds absolute names that are valid only in a call.
+- Warning: each call reports what it looks for (`report.py`). `diagnostics` warns if its result may differ
+  because of a file that was not sent, and explains its errors.
 
 Invariants:
 

@@ -14,10 +14,10 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.hidden import may_be_returned
+from noria.client.files.inputs.hidden import may_be_returned
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import expanded, guarded_folders
 from noria.client.files.protected import could_shadow, is_environment
-from noria.client.files.snapshot import steps_of
 from noria.client.files.spellings import folded, real_path, relative_name
 from noria.primitives.errors import InvalidOption
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Hashable, Iterator
 from itertools import groupby
 from typing import Any, NamedTuple, TypeAlias
 
-from noria.client.files.arguments import paths_in
 from noria.client.files.errors import FileChanged, NeedsOwnUnit
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.inputs.arguments import paths_in
+from noria.client.files.inputs.snapshot import Mounts, Snapshot
 from noria.client.files.renaming import UNCHANGED, Renaming
-from noria.client.files.snapshot import Mounts, Snapshot
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.mapping import Group, chunked, numbered
 from noria.work.files.source import FolderSource

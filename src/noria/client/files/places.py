@@ -15,7 +15,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, TypeAlias, TypeVar
 
-from noria.client.files.hashing import COARSE_TICK_NS
+from noria.client.files.inputs.hashing import COARSE_TICK_NS
+from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.client.files.output import (
     DIRECTORY,
     Content,
@@ -28,7 +29,6 @@ from noria.client.files.output import (
 from noria.client.files.outside import OutsideNames, script_name, without_levels
 from noria.client.files.protected import ProtectedPaths, could_shadow, is_environment
 from noria.client.files.renaming import RENAMED, unaliased
-from noria.client.files.snapshot import RESERVED, steps_of
 from noria.client.files.spellings import real_path, relative_name
 from noria.primitives.errors import InvalidOption
 from noria.work.carried.lookup_guest import sent_name

@@ -9,8 +9,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import expanded
-from noria.client.files.snapshot import steps_of
 from noria.client.files.spellings import folded, real_path
 
 ENVIRONMENT_MARKS: Final = ("pyvenv.cfg", "conda-meta")

@@ -26,11 +26,11 @@ from typing import Final, Protocol
 
 from noria.client.files.delivery.backups import digest_of
 from noria.client.files.delivery.writer import PlaceWriter
+from noria.client.files.inputs.snapshot import hash_trees
+from noria.client.files.inputs.trees import Tree, scan
 from noria.client.files.output import Content, say
 from noria.client.files.places import WrittenPlaces, name_of, versions_in
 from noria.client.files.report import FileReport
-from noria.client.files.snapshot import hash_trees
-from noria.client.files.trees import Tree, scan
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.files.source import FolderSource
 

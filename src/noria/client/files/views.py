@@ -13,12 +13,12 @@ from typing import Any
 from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery.outputs import OutputWriter
 from noria.client.files.executor_files import LISTED_MAX, AnyPath, ExecutorFiles, listed_name
-from noria.client.files.hidden import WHOLE_SCHEME, is_hidden_entry, unsent_line
 from noria.client.files.hub.cache import is_model
+from noria.client.files.inputs.hidden import WHOLE_SCHEME, is_hidden_entry, unsent_line
+from noria.client.files.inputs.snapshot import Mounts, Snapshot, hash_trees
+from noria.client.files.inputs.trees import Tree
 from noria.client.files.output import say
 from noria.client.files.places import WRITABLE, paths_of, with_folders
-from noria.client.files.snapshot import Mounts, Snapshot, hash_trees
-from noria.client.files.trees import Tree
 from noria.client.files.unit_files import UnitFiles
 from noria.primitives.errors import InvalidOption
 

@@ -11,10 +11,10 @@ from typing import Final, TypeVar
 from noria.bindings.access import ChainAccess
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.members import is_member, read_members
+from noria.client.funding.sponsors import seek_admission
 from noria.client.machines.asking import ASK_SECONDS, NAMES_SECONDS, ask_machines
 from noria.client.machines.choosing import InvalidMachines, find_machine, full_name, require_labels
 from noria.client.machines.known import GroupNames
-from noria.client.sponsors import seek_admission
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.machine_wish import MachineWish

@@ -11,7 +11,7 @@ from noria.client.providers.node_errors import busy_pauses, is_server_busy
 from noria.client.providers.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, InvalidUrl, parse_url
 from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.hexes import read_quantity
-from noria.primitives.http_post import HttpPoster, request_path
+from noria.primitives.http.post import HttpPoster, request_path
 from noria.primitives.text import one_line
 
 

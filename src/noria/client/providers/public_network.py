@@ -27,8 +27,8 @@ from noria.client.providers.saved_network import (
     update_public,
 )
 from noria.execution.spec.upgrades import first_difference
-from noria.network.file_sources import Locator, load_file, parse_locator, read_stored, refresh_file
-from noria.network.network_file import NetworkFile, NetworkFileError
+from noria.network.joining.file_sources import Locator, load_file, parse_locator, read_stored, refresh_file
+from noria.network.joining.network_file import NetworkFile, NetworkFileError
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32

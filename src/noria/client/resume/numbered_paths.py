@@ -9,8 +9,8 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from noria.client.files.arguments import renamed
-from noria.client.files.names import is_plain
+from noria.client.files.inputs.arguments import renamed
+from noria.client.files.inputs.names import is_plain
 from noria.client.files.renaming import RENAMED, Renaming
 from noria.work.files.manifest import Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource

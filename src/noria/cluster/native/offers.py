@@ -18,7 +18,7 @@ from noria.native.calls import Call
 from noria.native.conda.channels import has_rattler, own_subdir
 from noria.native.conda.locks import NEED_PREFIX, NOARCH, SUBDIRS, CondaArchive, meets_need
 from noria.native.connections.destinations import ENTRIES_MAX, AllowList, parse_destinations
-from noria.native.jail.view import View
+from noria.native.jail.mounts.view import View
 from noria.native.machine import MachineSettings
 from noria.native.miner.places import MachineProfile
 from noria.native.shapes import spare_seconds

@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from noria.client.files.hashing import refuse_keys
-from noria.client.files.trees import LINK_LEAVES, TOO_MANY_FILES, scan
+from noria.client.files.inputs.hashing import refuse_keys
+from noria.client.files.inputs.trees import LINK_LEAVES, TOO_MANY_FILES, scan
 from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup

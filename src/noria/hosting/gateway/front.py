@@ -33,7 +33,7 @@ from noria.hosting.http_messages import (
 )
 from noria.network.config import Budget
 from noria.network.rate_limit import RateLimit
-from noria.primitives.proxies import forwarded_address, is_among, subscriber
+from noria.primitives.http.proxies import forwarded_address, is_among, subscriber
 from noria.primitives.types import MIB
 
 BODY_SECONDS: Final = 30.0

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from noria.primitives.errors import Error
-from noria.primitives.proxies import check_proxies
+from noria.primitives.http.proxies import check_proxies
 
 NAME: Final = re.compile(r"[a-z0-9-]{3,40}")
 # A browser reads a name whose last label starts with a digit as an IP address.

@@ -20,7 +20,7 @@ from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.openai_requests import parse_order, require_model
 from noria.inference.gateway.openai_responses import Reply
 from noria.inference.gateway.settings import HOST, MAX_TOKENS, is_loopback
-from noria.primitives.proxies import shows_proxy
+from noria.primitives.http.proxies import shows_proxy
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_SECONDS: Final = 30.0

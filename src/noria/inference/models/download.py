@@ -22,7 +22,7 @@ from noria.inference.models.machine import megabytes, require_disk, writing
 from noria.network.config import FLOOR_BYTES_PER_SECOND
 from noria.network.pacing import RateCaption
 from noria.primitives.disk.files import sha256_of
-from noria.primitives.retry_after import retry_after_seconds
+from noria.primitives.http.retry_after import retry_after_seconds
 from noria.primitives.system.certificates import certificate_remedy, tls_context
 from noria.work.folders import cache_folder
 from noria.work.runtimes.progress import Progress

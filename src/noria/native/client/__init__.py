@@ -16,10 +16,10 @@ Terms:
 The flow of a call:
 
 - `backend.py` and `functions.py` turn it into a unit, with the executor's options (`native_calls.py`), an
-  image of the user's modules (`image/`), a list of packages (`requirements.py`) and the times of its files
-  (`details.py`). This runs in the thread that submits the call.
-- `thread.NativeJobThread` finds miners (`search.py`) and their commands (`software.py`), and opens the job
-  on a background event loop. In a group, it may first wait for `sleepers` (`opening_wait.py`).
+  image of the user's modules (`image/`), a list of packages (`dependencies/`) and the times of its files
+  (`files/`). This runs in the thread that submits the call.
+- `thread.NativeJobThread` finds miners (`matchmaking/`), and opens the job on a background event loop. In a
+  group, it may first wait for machines that sleep.
 - On that loop, `job/` places units and raises caps. `assignment/` holds the state of one miner, and carries
   its messages.
 - `future.NativeFuture` decodes the result (`results.py`), saves its files or orders a retry, in the thread

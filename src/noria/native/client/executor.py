@@ -62,11 +62,11 @@ from noria.native.client.job.installations import line_receiver
 from noria.native.client.job.limit import check_limit
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
+from noria.native.client.matchmaking.view_wish import view_wish
 from noria.native.client.native_calls import NativeCalls
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread
-from noria.native.client.view_wish import view_wish
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system import require_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes

@@ -32,6 +32,7 @@ from noria.native.bootstrap.references import (
     Facts,
 )
 from noria.native.client.bootstrap import packed_bootstrap
+from noria.native.client.dependencies.requirements import Requirements
 from noria.native.client.image.build import ImageBuilder, ModuleImage
 from noria.native.client.image.misses import check_lookups, check_misses
 from noria.native.client.image.origins import ModuleTransferPolicy, is_global, namespace
@@ -43,7 +44,6 @@ from noria.native.client.image.zone import zone_section
 from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.reports import NO_REPORT, CallReport
-from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
 from noria.native.client.values.arguments import pickle_long_first
 from noria.native.client.values.packing import PicklePacker

@@ -19,12 +19,12 @@ from noria.market.requester.machine_wish import MachineWish
 from noria.native.bootstrap.calls import call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
 from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.client.files.mirror import mirrored_folder
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.image.sole_worker import SoleWorker
 from noria.native.client.limits import NativeCallOptions
-from noria.native.client.mirror import mirrored_folder
 from noria.primitives.errors import InvalidOption
 from noria.work.preludes.call_setup import CallSetup
 

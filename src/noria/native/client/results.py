@@ -11,8 +11,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from noria.client.files.advice import STAYED_BEHIND
 from noria.client.files.code_folders import SHOWN, CodeFolders
+from noria.client.files.diagnostics.advice import STAYED_BEHIND
 from noria.client.trust import Trust, load_trusted
 from noria.native.bootstrap.appendix import APPENDED
 from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable, moved

@@ -16,6 +16,7 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.market.calls import ASSIGNMENTS_MAX
 from noria.bindings.members import is_member, read_members
 from noria.bindings.sending import confirmation_wait_seconds
+from noria.client.funding.sponsors import seek_admission
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
 from noria.client.job.thread import JobThread
@@ -23,7 +24,6 @@ from noria.client.job.warnings import BudgetRunsOut, JobWaits, MachineTrouble
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
 from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER
-from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
 from noria.market.requester.errors import BudgetSpent, JobError, NoMachine
 from noria.market.requester.job_config import JobConfig
@@ -41,9 +41,9 @@ from noria.native.client.job.recruiting import LateHiring
 from noria.native.client.job.runner import NativeJob
 from noria.native.client.job.watchdog import QUEUE_SECONDS, WARN_SECONDS
 from noria.native.client.logs import native_publisher
-from noria.native.client.opening_record import OpeningRecord
-from noria.native.client.opening_wait import Answers, OpeningWait, require_units
-from noria.native.client.search import (
+from noria.native.client.matchmaking.opening_record import OpeningRecord
+from noria.native.client.matchmaking.opening_wait import Answers, OpeningWait, require_units
+from noria.native.client.matchmaking.search import (
     NOT_NATIVE,
     SWITCHED_OFF,
     MinerOffer,
@@ -55,8 +55,8 @@ from noria.native.client.search import (
     split_answers,
     split_by_consent,
 )
-from noria.native.client.sleepers import ASLEEP, Sleepers
-from noria.native.client.software import Software, SoftwareSurvey, first_question
+from noria.native.client.matchmaking.sleepers import ASLEEP, Sleepers
+from noria.native.client.matchmaking.software import Software, SoftwareSurvey, first_question
 from noria.native.gpus.prices import asked_gpu_prices, gpu_prices
 from noria.network.transport import Transport
 from noria.primitives.amounts import exact_amount

@@ -25,7 +25,7 @@ from noria.native.conda.locks import NOARCH, CondaArchive, meets_need
 from noria.native.conda.own_cache import own_cache
 from noria.native.conda.setup_jail import Activation, SetUpJail, cannot_install
 from noria.native.conda.supplier import ArchiveSupplier
-from noria.native.jail.view import JailConda
+from noria.native.jail.mounts.view import JailConda
 from noria.native.machine_settings import Installer, MachineSettings
 from noria.native.packages.cache import WheelCache
 from noria.native.packages.installer import checker

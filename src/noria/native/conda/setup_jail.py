@@ -19,9 +19,9 @@ from noria.native.calls import Argument, Call, VariableName
 from noria.native.conda import linker
 from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange, LimitReached
+from noria.native.jail.mounts.view import JailMount, View
 from noria.native.jail.process import Jail, remove_folder
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX, TOO_MUCH, disk_bytes
-from noria.native.jail.view import JailMount, View
 from noria.native.jail.watch import DISK_REASON, Storage, Watch
 from noria.native.outputs import split_output
 from noria.native.packages.cache import entries_below

@@ -15,7 +15,7 @@ from noria.native.connections.relay import FLUSH_SECONDS, JailRelay
 from noria.native.jail.exchange import Exchange
 from noria.native.jail.process import TICK_SECONDS, Jail
 from noria.native.notes import REFUSED, UNDELIVERED, connection_lines
-from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 
 _log: Final = LazyLogger(__name__)
 

@@ -20,7 +20,7 @@ from noria.native.connections.traffic import TrafficMeter
 from noria.network.config import Budget
 from noria.network.rate_limit import RateLimit
 from noria.primitives.concurrency.background import BackgroundTasks
-from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 from noria.primitives.system.tcp import prepare_for_relay
 
 CONNECTIONS_MAX: Final = 256

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import msgspec
 
 from noria.bindings.access import ChainAccess
+from noria.client.funding.sponsors import seek_admission_until
 from noria.client.providers.saved_network import load_network
-from noria.client.sponsors import seek_admission_until
 from noria.market.messages import Grant
 from noria.market.sponsorship import Sponsor
 from noria.primitives.hashes import blake3

@@ -21,11 +21,11 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.native.connections.destinations import PinnedHost, parse_destinations
 from noria.native.connections.policy import ConnectionPolicy
 from noria.network.config import TransportConfig
+from noria.network.discovery.peer_lists import SocketAddress, socket_of
+from noria.network.discovery.probe import probe
 from noria.network.errors import DialFailed, TransportError
 from noria.network.member_names import MEMBERS_ENTRY, label_of, member_address
-from noria.network.peer_lists import SocketAddress, socket_of
 from noria.network.peers import PeerId
-from noria.network.probe import probe
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.disk.files import write_atomically

@@ -17,8 +17,8 @@ from noria.native.calls import Call, stated_packages
 from noria.native.connections.policy import ConnectionPolicy
 from noria.native.driver import terms
 from noria.native.driver.store import DriverFolder
-from noria.native.jail.venv import VenvLayout, site_line, venv_layout
-from noria.native.jail.view import JailMount, Python, View
+from noria.native.jail.mounts.venv import VenvLayout, site_line, venv_layout
+from noria.native.jail.mounts.view import JailMount, Python, View
 from noria.work.distributions import declared_by, normalised, required
 
 _COMMAND: Final = f"""#!{terms.JAIL_PYTHON}

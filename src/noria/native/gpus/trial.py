@@ -16,10 +16,10 @@ from noria.native.gpus import kernel
 from noria.native.gpus.builds import OTHER_INDEX, cuda_lack
 from noria.native.gpus.devices import Gpu, GpuUnavailable, on_host
 from noria.native.gpus.discovery import find_gpus, installed_gpus
-from noria.native.jail.view import Python, View
+from noria.native.jail.mounts.view import Python, View
 from noria.native.machine import Machine, MachineSettings
 from noria.native.outputs import split_output
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import GIB
 from noria.work.units.receipts import Status

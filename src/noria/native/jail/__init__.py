@@ -11,7 +11,7 @@ Terms:
 
 The flow:
 
-- `process.Jail` starts bubblewrap through `launcher.py`, with the mounts of `view.py` and the filter of
+- `process.Jail` starts bubblewrap through `launcher.py`, with the view of `mounts/` and the filter of
   `seccomp.py`. `network.py` adds the sockets for a relay.
 - `placing.py` plans a call's working folder, `inputs.py` lays out its files, and `cores.py` picks its cores.
 - `exchange.Exchange` sends the call to `worker.py`, and receives its output, log and files.
@@ -19,8 +19,7 @@ The flow:
   files for the next call. In the node, `links.py` links the files that are too large to copy.
 - Meanwhile `watch.Watch` enforces the limits, with the measurements of `usage.py`. `peaks.py` keeps the
   highest of them for the call's report. `kills.py` finds the cause if the kernel kills for lack of memory.
-- `checkpoints.CheckpointKeeper` saves a failed call's checkpoint, with `versions.py` and `leftovers.py`.
-  `leases.py` keeps writers away meanwhile.
+- `salvage/` saves a failed call's checkpoint and files. `leases.py` keeps writers away meanwhile.
 
 Invariants:
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import MachineFailure
+from noria.native.jail.mounts.view import SITES_FILE
 from noria.native.jail.process import remove_folder
-from noria.native.jail.view import SITES_FILE
 from noria.native.packages.tools import POLL_SECONDS, NoWheel, WheelAbsent
 from noria.native.programs import add_programs
 from noria.primitives.disk.files import sync_folder

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.chain.genesis_work import GenesisBatch
-from noria.chain.work_archive import WorkArchive
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.spec.chain_spec import DEV_CHAIN_ID, ChainSpec
 from noria.execution.spec.genesis import origin_root

@@ -8,10 +8,10 @@ from typing import Final
 
 import structlog
 
-from noria.network.card_exchange import CardExchange
-from noria.network.cards import ContactCard, Relay, encode_card, sign_card
+from noria.network.discovery.card_exchange import CardExchange
+from noria.network.discovery.cards import ContactCard, Relay, encode_card, sign_card
+from noria.network.discovery.peer_lists import SocketAddress
 from noria.network.errors import TransportError
-from noria.network.peer_lists import SocketAddress
 from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol, Verdict
 from noria.primitives.concurrency.ticks import next_tick

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.network.card_exchange import CardExchange
-from noria.network.cards import ContactCard
-from noria.network.peer_lists import Scope, SocketAddress, connection_scope, socket_of
+from noria.network.discovery.card_exchange import CardExchange
+from noria.network.discovery.cards import ContactCard
+from noria.network.discovery.peer_lists import Scope, SocketAddress, connection_scope, socket_of
 from noria.network.transport import Transport
 from noria.primitives.types import Address
 

@@ -17,8 +17,8 @@ from typing import Final
 import structlog
 
 from noria.network.config import TransportLimits
+from noria.network.discovery.outbound import PER_GROUP_MAX, group_of, remote_ip
 from noria.network.errors import TransportError
-from noria.network.outbound import PER_GROUP_MAX, group_of, remote_ip
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, PeerInfo, follow_peers
 from noria.network.transport import TransportProtocol
 from noria.primitives.backoff import Backoff

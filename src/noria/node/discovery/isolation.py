@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from noria.network.discovery.peer_lists import socket_of
+from noria.network.discovery.probe import probe
 from noria.network.errors import TURNED_AWAY, TransportError
-from noria.network.peer_lists import socket_of
-from noria.network.probe import probe
 from noria.network.transport import Transport
 
 NAMED_MAX: Final = 3

@@ -11,9 +11,11 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from noria.consensus.wire import InvalidMessage
-from noria.network.card_exchange import request_cards
-from noria.network.cards import is_signed
 from noria.network.config import Budget
+from noria.network.discovery.card_exchange import request_cards
+from noria.network.discovery.cards import is_signed
+from noria.network.discovery.peer_lists import Scope, SocketAddress, connection_scope, socket_of
+from noria.network.discovery.probe import probe
 from noria.network.errors import Refusal, TransportError
 from noria.network.key_proofs import (
     NONCE_BYTES,
@@ -23,9 +25,7 @@ from noria.network.key_proofs import (
     encode_challenge,
     encode_proof,
 )
-from noria.network.peer_lists import Scope, SocketAddress, connection_scope, socket_of
 from noria.network.peers import PeerId, PeerInfo
-from noria.network.probe import probe
 from noria.network.rate_limit import RateLimit
 from noria.network.topics import chain_topics
 from noria.network.transport import Request, Transport

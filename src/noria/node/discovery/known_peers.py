@@ -9,9 +9,9 @@ from typing import Final
 
 import structlog
 
+from noria.network.discovery.outbound import OutboundPolicy, named_peer
+from noria.network.discovery.peer_lists import SocketAddress, read_address, socket_of
 from noria.network.errors import TransportError
-from noria.network.outbound import OutboundPolicy, named_peer
-from noria.network.peer_lists import SocketAddress, read_address, socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
 from noria.primitives.concurrency.ticks import next_tick

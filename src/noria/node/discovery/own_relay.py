@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from noria.network.config import MEBIBYTE, Budget, RelayLimits, TransportConfig, TransportLimits
-from noria.network.peer_lists import RELAY_AGENT, socket_of
+from noria.network.discovery.peer_lists import RELAY_AGENT, socket_of
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
 

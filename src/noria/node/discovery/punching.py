@@ -13,9 +13,9 @@ from typing import Final
 
 import structlog
 
-from noria.network.cards import ContactCard
+from noria.network.discovery.cards import ContactCard
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.errors import TransportError
-from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.transport import TransportProtocol
 from noria.primitives.backoff import Backoff

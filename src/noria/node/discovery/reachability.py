@@ -10,9 +10,16 @@ from typing import Final, Literal
 import structlog
 
 from noria.consensus.wire import InvalidMessage
-from noria.network.dial_back import PORTS_MAX, DialBack, decode_dial_back, encode_ports
+from noria.network.discovery.dial_back import PORTS_MAX, DialBack, decode_dial_back, encode_ports
+from noria.network.discovery.peer_lists import (
+    ADDRESSES_MAX,
+    Scope,
+    SocketAddress,
+    connection_scope,
+    socket_of,
+    spread,
+)
 from noria.network.errors import ProtocolUnsupported, TransportError
-from noria.network.peer_lists import ADDRESSES_MAX, Scope, SocketAddress, connection_scope, socket_of, spread
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.errors import Unreachable

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from noria.network.card_table import CardTable
+from noria.network.discovery.card_table import CardTable
 from noria.network.errors import TransportBusy
 from noria.network.peers import PeerId
 from noria.network.transport import Transport

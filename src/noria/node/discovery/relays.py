@@ -11,11 +11,11 @@ from typing import Final
 
 import structlog
 
-from noria.network.cards import RELAYS_MAX, Relay
+from noria.network.discovery.cards import RELAYS_MAX, Relay
+from noria.network.discovery.outbound import named_peer
+from noria.network.discovery.peer_lists import socket_of, spread
 from noria.network.errors import TransportError
 from noria.network.names import has_name
-from noria.network.outbound import named_peer
-from noria.network.peer_lists import socket_of, spread
 from noria.network.peers import RELAY_PROTOCOL, PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.known_peers import listen_address

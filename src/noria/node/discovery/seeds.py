@@ -15,8 +15,8 @@ from typing import Final
 import structlog
 
 from noria.chain.consensus_chain import ConsensusChain
+from noria.network.discovery.outbound import OUTBOUND_WANTED, OutboundPolicy, named_peer
 from noria.network.errors import TransportError
-from noria.network.outbound import OUTBOUND_WANTED, OutboundPolicy, named_peer
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import TransportProtocol
 from noria.node.resolving import ResolvedAddress

@@ -13,16 +13,16 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.views import read_miner_terms
 from noria.chain.consensus_chain import ConsensusChain
-from noria.network.card_exchange import ANSWER_SECONDS, CardExchange
-from noria.network.card_table import CardTable
-from noria.network.dial_back import DialBackServer
+from noria.network.discovery.card_exchange import ANSWER_SECONDS, CardExchange
+from noria.network.discovery.card_table import CardTable
+from noria.network.discovery.dial_back import DialBackServer
+from noria.network.discovery.outbound import OutboundPolicy, named_peer
+from noria.network.discovery.peer_exchange import PeerExchange
+from noria.network.discovery.peer_lists import RELAY_AGENT, SocketAddress, socket_of
+from noria.network.discovery.probe import probe
 from noria.network.errors import TransportError
 from noria.network.names import has_name
-from noria.network.outbound import OutboundPolicy, named_peer
-from noria.network.peer_exchange import PeerExchange
-from noria.network.peer_lists import RELAY_AGENT, SocketAddress, socket_of
 from noria.network.peers import PeerId, PeerInfo
-from noria.network.probe import probe
 from noria.network.topics import chain_topics
 from noria.network.transport import Transport
 from noria.node.config import NodeConfig

@@ -9,8 +9,8 @@ from noria.bindings.market.events import address_topic
 from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.execution.contract import JobMarket
 from noria.execution.system_contracts import JOB_MARKET
-from noria.network.file_sources import Locator, source_urls
-from noria.network.network_file import NetworkFile
+from noria.network.joining.file_sources import Locator, source_urls
+from noria.network.joining.network_file import NetworkFile
 from noria.node.explorer import events
 from noria.node.explorer.jobs import OpenJobs
 from noria.node.explorer.machine import Machine

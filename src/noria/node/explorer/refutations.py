@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from noria.chain.certificate_checker import CheckState
+from noria.chain.certificates.checker import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.primitives.types import Hash32
 

@@ -6,8 +6,8 @@ import time
 from contextlib import suppress
 
 from noria.bindings.miner_list import read_miner_peers
+from noria.network.discovery.outbound import named_peer
 from noria.network.names import has_name
-from noria.network.outbound import named_peer
 from noria.node.full import FullNode
 from noria.node.group import messages
 from noria.node.group.errors import WrongCode

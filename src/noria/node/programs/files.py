@@ -17,9 +17,9 @@ from noria.network.blobs import BlobKind, BlobName
 from noria.network.pacing import RateCaption
 from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import loop_time
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
-from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.types import Hash32
 from noria.work.folders import runtimes_folder
 from noria.work.runtimes.catalogue import NAMES, SCIENCE, pinned

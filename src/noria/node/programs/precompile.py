@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 from noria.primitives.errors import NodeError
-from noria.primitives.lazy_log import LazyLogger
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program
 from noria.work.runtimes.catalogue import pinned
 from noria.work.units.ids import ProgramId

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import structlog
 
-from noria.chain.certificate_checker import CheckState
+from noria.chain.certificates.checker import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.cluster.jobqueue.profiles import capacity
 from noria.cluster.jobqueue.scaler import Scaler
@@ -24,8 +24,8 @@ from noria.consensus.blocks import decode_block
 from noria.market.miner.agent_check import AgentCheck
 from noria.market.miner.model_offers import ModelOffers
 from noria.market.miner.pause import Pause
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.errors import ListenFailed
-from noria.network.peer_lists import socket_of
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
 from noria.node.lasting_ports import listen_on_free_port

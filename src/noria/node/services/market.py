@@ -14,8 +14,8 @@ from noria.bindings.market.views import read_rules
 from noria.bindings.members import is_member
 from noria.bindings.sending import TransactionSender
 from noria.bindings.typed_data import Domain
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.chain.consensus_chain import ConsensusChain
-from noria.chain.work_archive import WorkArchive
 from noria.consensus.parameters import weight_rules
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.chain import ExecutionChain

@@ -14,7 +14,7 @@ from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.market.views import read_miner_terms
 from noria.chain.consensus_chain import ConsensusChain
-from noria.network.peer_lists import socket_of
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.directory import MinerDirectory

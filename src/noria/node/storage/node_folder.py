@@ -20,7 +20,7 @@ from typing import Final, TextIO
 import msgspec
 
 from noria._core import Engine, StoreUnsettled
-from noria.chain.group_consent import read_lost, withdraw_lost
+from noria.chain.group.consent import read_lost, withdraw_lost
 from noria.chain.step_store import FILE_NAME as STEPS_FILE
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.node.errors import ChainMismatch, InvalidConfiguration

@@ -17,18 +17,18 @@ from typing import Final
 
 from noria._core import Engine
 from noria.chain.blocks.store import BlockBody, BlockStore, StoredBlock
-from noria.chain.certificate_checker import confirms, refutation
+from noria.chain.certificates.checker import confirms, refutation
+from noria.chain.certificates.drawn_batch import drawn_batch
+from noria.chain.certificates.unit_runner import PoolRunner
 from noria.chain.consensus_chain import ConsensusChain
-from noria.chain.drawn_batch import drawn_batch
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
-from noria.chain.unit_runner import PoolRunner
 from noria.consensus.blocks import Block
-from noria.consensus.certificate import PaidBatch
+from noria.consensus.certificates.certificate import PaidBatch
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.validity import Accepted, InputMissing, Rejected
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.programs.files import pinned_programs

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from noria.chain.blocks.store import BlockStore, StoredBlock
 from noria.consensus.slots import first_slot
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import Checkpoint
-from noria.network.block_roots import root_at
+from noria.consensus.votes.messages import Checkpoint
+from noria.network.joining.block_roots import root_at
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
 from noria.network.topics import Topics

@@ -21,7 +21,7 @@ from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import read_retired
 from noria.bindings.miner_list import read_miner_peers
 from noria.chain.consensus_chain import ConsensusChain
-from noria.chain.group_consent import read_lost
+from noria.chain.group.consent import read_lost
 from noria.network.peers import PeerId
 from noria.node.config import KEEP_DAYS_MIN
 from noria.node.sync.service import Sync

@@ -31,9 +31,9 @@ from noria.light.errors import LightError
 from noria.light.step_messages import LAST_EPOCH, Wanted
 from noria.light.steps import Step, is_signed_by_a_third
 from noria.network.errors import TransportError
+from noria.network.joining.steps import StepFollower
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
-from noria.network.steps import StepFollower
 from noria.network.topics import REQUEST_SECONDS, Topics
 from noria.network.transport import TransportProtocol
 from noria.node.sync.final_chains import FinalChains

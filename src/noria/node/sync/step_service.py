@@ -17,8 +17,8 @@ from noria.light.errors import LightError
 from noria.light.messages import OUTDATED
 from noria.light.step_messages import decode_wanted, encode_answer
 from noria.network.errors import Refusal, decoded
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import CLIENT_AGENT
-from noria.network.steps import steps_protocol
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 

@@ -14,12 +14,10 @@ One run:
 
 Other commands get a miner's keys and a node of its chain from `local_miner`:
 
-- `registration` and `registry_client` change and read the terms. `ask_price` compares the price with the
-  market's. `bonding` raises the bond, `resume` ends a pause after a fault, and `leaving` gets the bond back.
+- `registry` reads and changes the terms and the bond, ends a pause after a fault, and lets the miner leave.
 - `seat` joins or leaves the oracle, and `hosting` gives up a web application.
 - `agents` finds the miner that takes *agents*, which are other machines that work for it. A batch system such
-  as Slurm can start them, as a *profile* describes. `batch_trial` tests a profile with one `trial_job`, under
-  the settings that `batch_site` finds.
+  as Slurm can start them, as a *profile* describes. `jobqueue` tests a profile with one batch job.
 
 Invariants:
 

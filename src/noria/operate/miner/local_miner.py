@@ -17,7 +17,7 @@ from noria.consensus.slots import IDLE_PAUSE_SLOTS
 from noria.execution.accounts import Keystore
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.light.genesis import genesis_root_of
-from noria.network.file_sources import FILE_NAME, read_stored
+from noria.network.joining.file_sources import FILE_NAME, read_stored
 from noria.network.transport import peer_id
 from noria.node.config import NodeConfig
 from noria.node.config_sources import load_config

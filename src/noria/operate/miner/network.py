@@ -15,8 +15,8 @@ from noria.client.providers.saved_network import PublicNetwork
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.market.sponsorship import Sponsor
-from noria.network.file_sources import FILE_NAME, InvalidLocator, Locator, read_stored, store_newest
-from noria.network.network_file import NetworkFile
+from noria.network.joining.file_sources import FILE_NAME, InvalidLocator, Locator, read_stored, store_newest
+from noria.network.joining.network_file import NetworkFile
 from noria.node.devnet.layout import has_network, load_network
 from noria.operate.miner.folder import NODE, saved_settings
 from noria.primitives.errors import BadArgument, OperationError, bad_argument

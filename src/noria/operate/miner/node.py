@@ -10,9 +10,9 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import is_member
+from noria.client.funding.sponsors import seek_admission
 from noria.client.providers.local_network import miner_pointer_file
 from noria.client.providers.saved_network import SavedNetworkError
-from noria.client.sponsors import seek_admission
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging

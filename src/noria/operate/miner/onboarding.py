@@ -14,7 +14,7 @@ from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import has_wages, read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_inactive
 from noria.bindings.sending import TransactionOverdue, TransactionReverted, balance_for, send_transaction
-from noria.client.sponsors import PaymentUnconfirmed
+from noria.client.funding.sponsors import PaymentUnconfirmed
 from noria.client.wallet import FaucetsDecline, GroupDeclines, NoFaucet, request_funds
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.forks import ENCLAVES
@@ -24,12 +24,12 @@ from noria.market.miner.capacity import default_capacity
 from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSED, send_change
 from noria.market.standing import MinerStanding, read_standing
 from noria.node.full import FullNode
-from noria.operate.miner.ask_price import price_warning, read_market_prices
 from noria.operate.miner.events import WARNING_EVENT, EventReporter, enclave_line
 from noria.operate.miner.folder import MinerIdentity
 from noria.operate.miner.network import NetworkTarget, host_and_port
 from noria.operate.miner.options import MiningOptions
-from noria.operate.miner.registration import register_call, with_reserve
+from noria.operate.miner.registry.ask_price import price_warning, read_market_prices
+from noria.operate.miner.registry.registration import register_call, with_reserve
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError

@@ -18,7 +18,7 @@ from typing import IO, Final
 
 from platformdirs import user_data_path
 
-from noria.native.jail.view import Python
+from noria.native.jail.mounts.view import Python
 from noria.native.packages import FREE_BYTES_MIN
 from noria.operate.reports import Progress, Report
 from noria.primitives.disk.file_lock import wait_for_lock

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from noria.operate.miner.config import saved_options
 from noria.operate.miner.folder import known_folders
-from noria.primitives.checks import CheckResult
+from noria.primitives.diagnostics.checks import CheckResult
 from noria.primitives.errors import BadArgument
 from noria.primitives.machine.availability import ANSWER_SECONDS, LOGIND_QUERY
 from noria.primitives.machine.hours import ALWAYS

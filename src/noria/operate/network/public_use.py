@@ -22,7 +22,7 @@ from noria.client.providers.public_network import (
 )
 from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.client.wallet import NoFaucet, Wallet, open_wallet, request_funds
-from noria.network.file_sources import Locator
+from noria.network.joining.file_sources import Locator
 from noria.operate.reports import Report
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import OperationError

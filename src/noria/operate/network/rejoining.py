@@ -28,9 +28,9 @@ from noria.light.genesis import genesis_header
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.network.config import TransportConfig
 from noria.network.errors import TransportError
+from noria.network.joining.steps import Findings, StepFollower, steps_protocol
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
-from noria.network.steps import Findings, StepFollower, steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport, peer_id
 from noria.node.discovery.known_peers import read_known_peers

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ParentAccess
-from noria.childchain.client.hearing import reported_theft
-from noria.childchain.client.history_choice import HistoryChoice
-from noria.childchain.client.keeper_reports import ask_keepers, too_few_holders
+from noria.childchain.client.history.choice import HistoryChoice
+from noria.childchain.client.keepers.hearing import reported_theft
+from noria.childchain.client.keepers.reports import ask_keepers, too_few_holders
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report

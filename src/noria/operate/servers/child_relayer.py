@@ -6,8 +6,8 @@ from pathlib import Path
 
 from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.bindings.unblocking_sender import parent_sender
-from noria.childchain.client.directory import RpcDirectory
 from noria.childchain.client.holdings import Holdings
+from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.client.leaving import leave
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step

@@ -10,8 +10,8 @@ from typing import Final
 
 from noria.bindings.sending import balance_for
 from noria.bindings.unblocking_sender import parent_sender
-from noria.childchain.client.consent import check_consent
-from noria.childchain.client.directory import RpcDirectory
+from noria.childchain.client.keepers.consent import check_consent
+from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.client.names import (
     KnownChild,
     child_folder,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError, ParentAccess
-from noria.childchain.client.consent import read_roster, show_keepers
+from noria.childchain.client.keepers.consent import read_roster, show_keepers
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report, final_child

@@ -18,7 +18,7 @@ import uvloop
 
 from noria._core import StoreLocked
 from noria.bindings.access import Head
-from noria.childchain.client.directory import RpcDirectory
+from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.client.names import KnownChild, remember_child
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report
@@ -35,7 +35,7 @@ from noria.operate.servers.child_settings import FIRST_PORT, NodeHistory, RpcLis
 from noria.operate.version import client_version
 from noria.portal.relayer.service import MessageRelayer
 from noria.primitives.concurrency.background import race
-from noria.primitives.error_text import describe
+from noria.primitives.diagnostics.error_text import describe
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import format_duration
 from noria.rpc.backend import Backend

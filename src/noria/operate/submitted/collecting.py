@@ -19,8 +19,8 @@ from typing import Final
 import msgspec
 
 from noria.client.files.delivery.backups import digest_of
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import FULL
-from noria.client.files.snapshot import steps_of
 from noria.market.messages import ScriptFile
 from noria.native.driver.terms import LOG, SENT_FILE, ScriptRecord
 from noria.operate.submitted.link import HostFailed, HostRefused, ScriptLink

@@ -13,11 +13,11 @@ from noria.bindings.access import ChainAccess
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.views import read_floor_price
 from noria.bindings.members import is_member, read_members
+from noria.client.funding.sponsors import seek_admission
 from noria.client.machines.asking import ASK_SECONDS, NAMES_SECONDS
 from noria.client.machines.choosing import listed_miners
 from noria.client.machines.directory import MachineDirectory
 from noria.client.machines.known import learn_names
-from noria.client.sponsors import seek_admission
 from noria.market.messages import (
     Grant,
     Granted,
@@ -35,7 +35,7 @@ from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.market.requester.lifecycle.named_miners import hiring_terms
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.transport import requester_transport
-from noria.native.client.labels import knows_labels
+from noria.native.client.matchmaking.labels import knows_labels
 from noria.native.conda.locks import NEED_PREFIX
 from noria.native.shapes import too_little
 from noria.network.transport import Transport

@@ -14,8 +14,8 @@ from noria.native.calls import CommandPackages
 from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.thread import DetachedThread
 from noria.native.client.executor import NativeExecutor
+from noria.native.client.files.mirror import mirrored_folder
 from noria.native.client.functions import PYTHON
-from noria.native.client.mirror import mirrored_folder
 from noria.native.driver.terms import COMMAND, driver_name
 from noria.operate.submitted.project import Project
 from noria.primitives.keys import PrivateKey

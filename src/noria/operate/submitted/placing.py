@@ -16,9 +16,9 @@ import msgspec
 
 from noria.client.files.delivery.backups import chunks_of, digest_of
 from noria.client.files.delivery.writer import PlaceWriter
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import DiskRoom, Streamed
 from noria.client.files.report import FileReport, FolderChanges
-from noria.client.files.snapshot import steps_of
 from noria.market.messages import ScriptState
 from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted.project import places_of

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.details import details_of
-from noria.client.files.hidden import HiddenNames, is_hidden_entry
+from noria.client.files.inputs.details import details_of
+from noria.client.files.inputs.hidden import HiddenNames, is_hidden_entry
+from noria.client.files.inputs.snapshot import RESERVED, hash_trees, source_of
+from noria.client.files.inputs.trees import LINK_LEAVES, Tree, amount_of, scan
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
-from noria.client.files.snapshot import RESERVED, hash_trees, source_of
-from noria.client.files.trees import LINK_LEAVES, Tree, amount_of, scan
 from noria.hosting.client.ignored import IgnoredPaths
 from noria.hosting.services.client.packages import ChosenPackages, choose_packages
 from noria.hosting.services.client.programs import ServiceCommand, ServiceCommandReader
@@ -25,7 +25,7 @@ from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.commands.sbatch import read_request
 from noria.native.client.conda import option as conda_option
 from noria.native.client.conda.lock_files import LockedEnvironment
-from noria.native.client.mirror import mirrored_folder
+from noria.native.client.files.mirror import mirrored_folder
 from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
 from noria.operate.submitted.snakefiles import (
     SNAKEFILE_SUFFIXES,

@@ -17,7 +17,7 @@ from noria.oracle.gateway.results import PaidResults
 from noria.oracle.gateway.waiting_room import WaitingRoom
 from noria.oracle.request_names import REQUEST_HEADER, RequestName
 from noria.oracle.sources.document import SourceDocument
-from noria.primitives.proxies import forwarded_address, subscriber
+from noria.primitives.http.proxies import forwarded_address, subscriber
 
 HEALTH_PATH: Final = "/health"
 IPV6_BITS: Final = 48

@@ -24,9 +24,9 @@ from noria.bindings.transactions import with_margin
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client import forcing
 from noria.childchain.client.claims import COMMIT_SECONDS, OPERATOR_FIRST_SECONDS, advance_claim
-from noria.childchain.client.consent import check_consent
 from noria.childchain.client.errors import ChildError, NoRoom
-from noria.childchain.client.hearing import reported_theft
+from noria.childchain.client.keepers.consent import check_consent
+from noria.childchain.client.keepers.hearing import reported_theft
 from noria.childchain.client.names import known_children
 from noria.childchain.client.payments import reach_operator, send_payment, sign_payment
 from noria.childchain.client.progress import Step

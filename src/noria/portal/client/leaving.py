@@ -19,7 +19,7 @@ from noria.childchain.client import leaving
 from noria.childchain.client.claims import await_inbox
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.forcing import enqueue, sign_forced
-from noria.childchain.client.missing_batches import past_missing_batch
+from noria.childchain.client.keepers.missing_batches import past_missing_batch
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import Token, TokenHoldings, Transfer, read_tokens

@@ -14,11 +14,11 @@ from noria.bindings.portal.events import decode_event
 from noria.bindings.portal.letters import MAIN
 from noria.bindings.portal.oversize import CALL_TRACER, TracedCall, oversize_reason
 from noria.childchain.client.errors import OperatorFailed
-from noria.childchain.client.history_choice import USUAL_HISTORY, HistoryChoice
+from noria.childchain.client.history.choice import USUAL_HISTORY, HistoryChoice
+from noria.childchain.client.history.replicas import open_replica
 from noria.childchain.client.names import KnownChild, find_child, known_children
 from noria.childchain.client.payments import reach_operator
 from noria.childchain.client.progress import Step
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.session import Report
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.operator.execution import ChildExecution

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Coroutine, Iterable
 from typing import Any, TypeVar
 
-from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.diagnostics.lazy_log import LazyLogger
 
 Result = TypeVar("Result")
 

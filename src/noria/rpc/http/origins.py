@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from noria.primitives.proxies import shows_proxy
+from noria.primitives.http.proxies import shows_proxy
 from noria.rpc.config import LOCAL_HOSTS
 
 _CACHED_HOSTS_MAX: Final = 64

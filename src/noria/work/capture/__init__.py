@@ -12,15 +12,15 @@ A *recipe* is a call that recreates one object.
 module, and otherwise passes the object to one of these files:
 
 - Functions: `functions`, with their text from `source`, and their globals and imports from `dependencies`.
-- Classes: `classes` and `class_recipes`. `methods` leaves out those methods that cannot be sent.
-- Plain data: `data_writer`. Arrays and tables: `science_writer`, which moves large ones to `buffers`.
-- Other objects: `recipes` for known types, `libraries` for those of the scientific runtime, `pickled` for
+- Classes: `classes`.
+- Plain data: `data_writer`. Arrays and tables: `science`, which moves large ones to `buffers`.
+- Other objects: `recipes` for known types, `science` for those of the scientific runtime, `pickled` for
   those that an earlier unit has returned, and `reduction` for the rest.
 
 At its end, `state` adds the settings and other state that the code reads without naming it. `analysis`
 supplies what the source shows, and `data_warnings` warns of results that may differ. `scripts` sends a file
 without running it, and `packages` sends whole installed packages. `versions` compares the user's libraries
-with the runtime's, and `estimators` lets unfitted models cross such a difference.
+with the runtime's.
 
 Invariants:
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from noria.work.capture import recipes, source
 from noria.work.capture.analysis import edits
 from noria.work.capture.analysis.positions import renames_source
-from noria.work.capture.class_recipes import annotations_of
+from noria.work.capture.classes.class_recipes import annotations_of
 from noria.work.capture.dependencies import bind, bind_dependencies, is_users
 from noria.work.capture.origins import (
     CannotTravel,

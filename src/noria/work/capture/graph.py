@@ -35,16 +35,15 @@ from noria.work.capture import recipes
 from noria.work.capture.aliases import Aliases
 from noria.work.capture.analysis import edits
 from noria.work.capture.buffers import Buffers
-from noria.work.capture.classes import add_class_metadata, visit_class
+from noria.work.capture.classes.by_value import add_class_metadata, visit_class
+from noria.work.capture.classes.methods import CACHED, refuse_omitted, visit_method
 from noria.work.capture.data_writer import CyclicValue, DataWriter, Seen, SharingWriter
 from noria.work.capture.dependencies import PLAIN_MODULES, bind
 from noria.work.capture.functions import add_checks, add_function_metadata, visit_function
 from noria.work.capture.large.file_writer import ArrayFileWriter, ValueFileWriter
 from noria.work.capture.large.files import ValueFiles
 from noria.work.capture.large.repeats import TRACKED, visit_repeated
-from noria.work.capture.libraries import floating_point_checks, relocated, visit_library_object
 from noria.work.capture.lifetimes import StateLifetime, lifetimes_of, same, state
-from noria.work.capture.methods import CACHED, refuse_omitted, visit_method
 from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
@@ -65,7 +64,9 @@ from noria.work.capture.pickling_hooks import NAME_HOOKED, has_own_hooks
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.capture.reduction import reduce_object
 from noria.work.capture.schedulers import starts_calls
-from noria.work.capture.science_writer import ScienceWriter
+from noria.work.capture.science.libraries import floating_point_checks, relocated, visit_library_object
+from noria.work.capture.science.toolz import visit_cytoolz
+from noria.work.capture.science.writer import ScienceWriter
 from noria.work.capture.source import base_name
 from noria.work.capture.state.callers import callers_attributes
 from noria.work.capture.state.computed_names import NamedGlobals
@@ -73,7 +74,6 @@ from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.sending import send_state
 from noria.work.capture.state.survey import NO_OPTIONS, CaptureOptions, SentFunction
 from noria.work.capture.state.worker_process import is_current_process, visit_current_process
-from noria.work.capture.toolz import visit_cytoolz
 from noria.work.capture.versions import VersionPair
 from noria.work.carried import extend_guest, tuple_guest
 from noria.work.guest import container

@@ -16,7 +16,7 @@ from dataclasses import replace
 from types import FunctionType
 from typing import Any, Final
 
-from noria.work.capture.constructors import only_stores
+from noria.work.capture.classes.constructors import only_stores
 from noria.work.capture.origins import attribute_of
 from noria.work.capture.recipes import INSTANCE_OF, OPEN_TYPES, Recipe, is_standard
 from noria.work.guest.kinds import HEAP_TYPE

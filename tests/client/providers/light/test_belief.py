@@ -16,7 +16,7 @@ from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.light import headers
 from noria.market.requester.machine_names import show_names
 from noria.network.errors import Refusal
-from noria.network.steps import steps_protocol
+from noria.network.joining.steps import steps_protocol
 from noria.node.group.messages import Hello
 from noria.node.group.reception import Reception
 from tests.market.shown_names import forget_names

@@ -23,11 +23,11 @@ from noria.light import messages as m
 from noria.light.checkpoints import format_checkpoint
 from noria.light.step_messages import encode_answer
 from noria.market.requester.job_contract import JobContract
-from noria.network.cards import ContactCard, Relay, encode_page, sign_card
+from noria.network.discovery.cards import ContactCard, Relay, encode_page, sign_card
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.errors import OverBudget, Refusal
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import light_protocol
-from noria.network.peer_lists import socket_of
-from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.primitives.keys import PrivateKey
 from tests.chain.harness import PARAMETERS, address

@@ -20,9 +20,9 @@ from noria.light import headers
 from noria.light import messages as m
 from noria.light.checkpoints import format_checkpoint, is_recent
 from noria.light.step_messages import encode_answer
+from noria.network.discovery.peer_lists import PeerRecord, encode_peers, socket_of
 from noria.network.errors import DialFailed, Refusal
 from noria.network.light import PEER_QUERIES
-from noria.network.peer_lists import PeerRecord, encode_peers, socket_of
 from noria.network.transport import Request
 from noria.node.sync.light_server import ALL_QUERIES
 from noria.primitives import rlp

@@ -10,8 +10,8 @@ from noria.bindings.access import MinerContact
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
 from noria.bindings.sending import SEND_SECONDS
-from noria.chain.slashing_protection import SlashingProtection
-from noria.chain.validator_duties import ValidatorDuties, first_unsigned
+from noria.chain.validator.duties import ValidatorDuties, first_unsigned
+from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.client.job.setup import Connected
 from noria.consensus.lottery import vrf_message, wins
 from noria.execution.spec.genesis import origin_root, possession_message

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from noria.chain.group_consent import declare_lost
+from noria.chain.group.consent import declare_lost
 from noria.client.providers.light.splits import NOT_FOLLOWED, OTHER_CHAIN
 from noria.node.sync.checkpoint.start import StartOptions
 from tests.chain.harness import address, agree

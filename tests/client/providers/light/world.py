@@ -11,10 +11,10 @@ from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import Memory, read_folder, write_folder
 from noria.execution.accounts import dev_accounts
 from noria.market.requester.job_contract import JobContract, JobPlan
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.errors import DialFailed
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import light_protocol
-from noria.network.peer_lists import socket_of
-from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import peer_id
 from noria.node.services.market_access import NodeAccess

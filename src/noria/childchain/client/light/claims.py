@@ -11,11 +11,11 @@ from noria.childchain.client import claims
 from noria.childchain.client.claims import Claim
 from noria.childchain.client.errors import ClaimRefused, NeedsReplica
 from noria.childchain.client.forcing import is_equal
-from noria.childchain.client.history_choice import NODE_OPTION
+from noria.childchain.client.history.choice import NODE_OPTION
+from noria.childchain.client.history.old_withdrawals import ALL_OPTION
 from noria.childchain.client.holdings import is_worth_claiming
 from noria.childchain.client.light.proofs import ProvenMessage, list_unclaimed, prove_message
 from noria.childchain.client.light.session import LightSession
-from noria.childchain.client.old_withdrawals import ALL_OPTION
 from noria.childchain.client.withdrawals import Sent, commit_wait
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.batch_search import find_batch

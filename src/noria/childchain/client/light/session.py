@@ -10,14 +10,14 @@ from typing import Final, Self, TypeVar
 
 from noria.bindings.access import ChainAccessError, Head, ParentAccess
 from noria.bindings.portal.tokens import is_token
-from noria.childchain.client.directory import RpcDirectory
 from noria.childchain.client.errors import NeedsReplica
-from noria.childchain.client.history_choice import NODE_OPTION, HistoryChoice, choose_history
-from noria.childchain.client.known_faults import folder_with_fault
+from noria.childchain.client.history.choice import NODE_OPTION, HistoryChoice, choose_history
+from noria.childchain.client.history.known_faults import folder_with_fault
+from noria.childchain.client.history.replicas import open_replica
+from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.client.light.proofs import prove_code, prove_custody
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
-from noria.childchain.client.replicas import open_replica
 from noria.childchain.client.session import Ask, BaseSession, Report, Session, final_child
 from noria.childchain.directory import nodes_of
 from noria.childchain.follower.waits import Wait

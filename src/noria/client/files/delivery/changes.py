@@ -15,10 +15,10 @@ from pathlib import Path
 
 from noria.client.files.delivery.backups import Backups, digest_of, guarded, is_open_for_writing
 from noria.client.files.delivery.differences import EXECUTABLE, NEEDED, OTHER_NAME, PROTECTED, TWICE
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import expanded, say
 from noria.client.files.places import WrittenPlaces
 from noria.client.files.report import FolderChanges
-from noria.client.files.snapshot import steps_of
 from noria.client.files.spellings import folded
 
 

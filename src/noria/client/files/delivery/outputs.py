@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 
 from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery.backups import Backups, JournalEntry, digest_of, guarded, is_open_for_writing
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import DIRECTORY, DiskRoom, Streamed
 from noria.client.files.partials import partial_name, remove_abandoned, remove_partial
-from noria.client.files.snapshot import steps_of
 from noria.client.files.stamps import STEP_NS, ArrivalClock, Stamp
 from noria.primitives.system.storage import sync_descriptor
 

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from noria.client.files.errors import refusal
-from noria.client.files.hashing import Version
 from noria.client.files.hub.cache import CachedRevision, HubModel, find_revisions, is_blob
 from noria.client.files.hub.torch_cache import (
     CHECKPOINTS,
@@ -20,9 +19,10 @@ from noria.client.files.hub.torch_cache import (
     TorchModel,
     hub_folder,
 )
+from noria.client.files.inputs.hashing import Version
+from noria.client.files.inputs.snapshot import OnReading, hash_trees, source_of
+from noria.client.files.inputs.trees import LocalFile, Tree, amount_of, check_size, scan
 from noria.client.files.output import say
-from noria.client.files.snapshot import OnReading, hash_trees, source_of
-from noria.client.files.trees import LocalFile, Tree, amount_of, check_size, scan
 from noria.primitives.hashes import blake3
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource, version_digest

@@ -41,9 +41,9 @@ from noria.execution.spec.forks import SCIENCE
 from noria.light.messages import GetLogs, Logs
 from noria.market.requester.machine_names import show_peers
 from noria.network.config import TransportConfig
+from noria.network.joining.steps import steps_protocol
 from noria.network.light import CLIENT_AGENT, light_protocol
 from noria.network.peers import PeerId
-from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport, TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks

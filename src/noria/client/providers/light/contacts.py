@@ -10,9 +10,9 @@ from noria.bindings.access import MinerContact
 from noria.client.providers.light.nodes import Node, Nodes
 from noria.light.errors import FalseProof
 from noria.light.messages import Contact, GetContact
-from noria.network.cards import ContactCard, decode_page, encode_page_request, is_signed
+from noria.network.discovery.cards import ContactCard, decode_page, encode_page_request, is_signed
+from noria.network.discovery.peer_lists import SocketAddress, socket_of
 from noria.network.errors import ProtocolUnsupported, RequestRefused
-from noria.network.peer_lists import SocketAddress, socket_of
 from noria.network.peers import PeerId
 from noria.primitives.types import Address, Hash32
 

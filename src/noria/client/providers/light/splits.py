@@ -17,9 +17,9 @@ from noria.consensus.wire import InvalidMessage
 from noria.light.anchors import Anchor
 from noria.light.errors import FalseProof
 from noria.light.messages import HEAD_ONLY, GetHandoverHeaders, Headers
-from noria.network.block_roots import root_at
 from noria.network.errors import TransportError
-from noria.network.steps import Findings, StepFollower
+from noria.network.joining.block_roots import root_at
+from noria.network.joining.steps import Findings, StepFollower
 
 COMPARE_SECONDS: Final = 10.0
 """Time for a member's three answers, of which the last is a whole block."""

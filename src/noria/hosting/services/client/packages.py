@@ -16,14 +16,14 @@ from typing import Final
 
 from packaging.requirements import Requirement
 
-from noria.client.files.hashing import refuse_keys
+from noria.client.files.inputs.hashing import refuse_keys
 from noria.hosting.client.declared import declared
 from noria.hosting.client.requirements import TESTS, imports, unmet
 from noria.hosting.services.client.programs import ServiceCommand, files_of_module
 from noria.hosting.version import CannotHost
 from noria.native.calls import PLATFORMS
-from noria.native.client.installed import Installed, PackageOrigin, installed_in, places
-from noria.native.client.requirements import PIN, PackageResolver, Requirements
+from noria.native.client.dependencies.installed import Installed, PackageOrigin, installed_in, places
+from noria.native.client.dependencies.requirements import PIN, PackageResolver, Requirements
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.packages import package_files
 from noria.work.distributions import COMPILED, applies, normalised, parse_all

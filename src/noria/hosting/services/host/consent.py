@@ -11,7 +11,7 @@ from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import is_member
 from noria.hosting.services.probe import Probe
 from noria.hosting.services.settings import ServiceSettings
-from noria.native.jail.view import View
+from noria.native.jail.mounts.view import View
 from noria.native.machine_settings import Installer, MachineSettings
 from noria.native.python_versions import how_to_add
 from noria.native.shapes import too_little

@@ -11,9 +11,9 @@ from noria.hosting.services.jail import processes, worker
 from noria.hosting.services.settings import SENT_PACKAGES
 from noria.native.jail import copies, declared, folder
 from noria.native.jail import worker as native_worker
+from noria.native.jail.mounts.venv import venv_layout
+from noria.native.jail.mounts.view import VENV, Python, site_folder
 from noria.native.jail.process import ServiceJailOptions
-from noria.native.jail.venv import venv_layout
-from noria.native.jail.view import VENV, Python, site_folder
 from noria.native.jail.worker import HOME, OWN
 
 VARIABLES: Final = {

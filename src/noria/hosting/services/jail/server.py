@@ -31,8 +31,8 @@ from noria.native.connections.policy import ConnectionPolicy
 from noria.native.connections.relay import JailRelay
 from noria.native.connections.traffic import TrafficReport
 from noria.native.jail.cores import claim_cores
+from noria.native.jail.mounts.view import DATA, SCRATCH, View
 from noria.native.jail.process import DEATH_SECONDS, Jail, JailBroken, hand_over, remove_folder
-from noria.native.jail.view import DATA, SCRATCH, View
 from noria.native.jail.watch import Storage, Watch
 from noria.primitives.system.storage import O_PATH
 

@@ -9,8 +9,8 @@ from typing import Final
 import msgspec
 import structlog
 
-from noria.chain.work_archive import ArchivedUnit, WorkArchive
-from noria.chain.work_quota import WorkQuotaExceeded
+from noria.chain.certificates.work_archive import ArchivedUnit, WorkArchive
+from noria.chain.certificates.work_quota import WorkQuotaExceeded
 from noria.market.messages import BlobPart, BytesPart
 from noria.market.miner.storage.inputs import blob_sizes
 from noria.market.miner.storage.journal import MinerJournal

@@ -23,7 +23,7 @@ from noria.native.client.assignment.ahead import HEAVY_BYTES
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.holders import HOLDERS
 from noria.native.client.assignment.state import NativeAssignment
-from noria.native.client.search import NoNativeOffer
+from noria.native.client.matchmaking.search import NoNativeOffer
 from noria.primitives.concurrency.background import race, stop_tasks
 from noria.primitives.types import Address
 from noria.work.files.source import ChunkUnavailable, FolderSource

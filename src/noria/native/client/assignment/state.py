@@ -42,10 +42,10 @@ from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.assignment.payment import NativePayment
 from noria.native.client.assignment.room import MinerReport, NativeRoom
 from noria.native.client.connections.repeats import LostCalls, count_interruption
+from noria.native.client.files.mirror import LACKS_MIRROR, refuses_mirror
 from noria.native.client.job.limit import NO_LIMIT, RunLimit
-from noria.native.client.mirror import LACKS_MIRROR, refuses_mirror
-from noria.native.client.search import lacks, upgrade_advice
-from noria.native.client.software import Software
+from noria.native.client.matchmaking.search import lacks, upgrade_advice
+from noria.native.client.matchmaking.software import Software
 from noria.work.units.receipts import Receipt
 
 REPEATS_MAX: Final = 3

@@ -12,10 +12,10 @@ from packaging.specifiers import SpecifierSet
 from noria.client.job.warnings import warn_without_raising
 from noria.native.bootstrap.builds import pack_builds
 from noria.native.calls import SENT, Call, CommandPackages
+from noria.native.client.dependencies.requirements import PackageOrigin, PackageResolver, Requirements
 from noria.native.client.functions import PYTHON
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.reports import CallReport
-from noria.native.client.requirements import PackageOrigin, PackageResolver, Requirements
 from noria.native.notes import PACKAGED, UNPACKAGED
 
 WITHOUT_PACKAGES: Final = (

@@ -11,7 +11,7 @@ from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.native.client.assignment.session import AskOffer
 from noria.native.client.detached.book import OrderBook
-from noria.native.client.software import SoftwareSurvey
+from noria.native.client.matchmaking.software import SoftwareSurvey
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

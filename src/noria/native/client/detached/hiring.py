@@ -34,7 +34,7 @@ from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.detached.book import JobRecord, OpenOrder
 from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.watchdog import absence
-from noria.native.client.search import MinerOffer
+from noria.native.client.matchmaking.search import MinerOffer
 from noria.native.client.thread import directed_config, require_budget
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount

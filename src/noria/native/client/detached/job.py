@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.lost_branches import is_in_group
-from noria.client.files.details import relocated
+from noria.client.files.inputs.details import relocated
 from noria.client.logs.masking import masking
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.session import MinerSession
@@ -37,7 +37,7 @@ from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.waiters import AwaitedUnits
 from noria.native.client.detached.watchdog import DetachedWatchdog
 from noria.native.client.job.units import LOOKAHEAD_UNITS
-from noria.native.client.search import no_machine
+from noria.native.client.matchmaking.search import no_machine
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address

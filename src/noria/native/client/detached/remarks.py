@@ -11,7 +11,7 @@ from noria.market.requester.machine_names import machine_name
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord
-from noria.native.client.sleepers import ASLEEP
+from noria.native.client.matchmaking.sleepers import ASLEEP
 from noria.primitives.formatting import count_of
 from noria.primitives.times import format_time
 from noria.primitives.types import Address

@@ -37,7 +37,7 @@ from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.option import BOOK
 from noria.native.client.detached.runner import DetachedRunner, nonce_of
 from noria.native.client.future import NativeFuture
-from noria.native.client.search import MinerOffer, NativeSearch
+from noria.native.client.matchmaking.search import MinerOffer, NativeSearch
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import InvalidOption

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import ast
 
+from noria.native.client.dependencies.imports import read_quietly
 from noria.native.client.image.origins import SCRIPT
-from noria.native.client.imports import read_quietly
 
 
 def opening_imports() -> frozenset[str]:

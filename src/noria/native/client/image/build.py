@@ -15,7 +15,7 @@ from noria.client.files.code_folders import SHOWN
 from noria.client.maps.call_kinds import kind_of
 from noria.native.bootstrap import torch_modes
 from noria.native.bootstrap.references import KEPT, LINES, PASSING, VALUE_BYTES_MAX
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
 from noria.native.client.image import libraries, package_files, stages
 from noria.native.client.image.history import (
     HISTORY_LAYERS_MAX,

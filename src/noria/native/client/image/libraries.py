@@ -13,7 +13,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from noria.native.bootstrap import settings, torch_modes
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
 from noria.native.client.image.origins import SCRIPT, PicklePurpose, TransferMode
 from noria.native.client.image.plan import ImageContents, ImagePlan, ModuleVariable, Uncopyable
 from noria.native.client.image.sources import needs_of

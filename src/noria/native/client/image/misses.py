@@ -14,12 +14,12 @@ from noria.client.files.errors import FileNotSent
 from noria.native.bootstrap import misses, torch_modes
 from noria.native.bootstrap.references import moved
 from noria.native.calls import SENT
+from noria.native.client.dependencies.imports import read_quietly
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import SCRIPT, TransferMode, namespace
 from noria.native.client.image.package_files import BYTES_MAX
 from noria.native.client.image.shared_memory_guest import WRITE
 from noria.native.client.image.walk import UNNAMED
-from noria.native.client.imports import read_quietly
 from noria.native.client.pickling import remedy_for
 from noria.native.client.reports import Miss
 from noria.work.capture.origins import CannotTravel

@@ -11,7 +11,7 @@ from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.job.warnings import warn_of_job
 from noria.client.random_streams import RepeatedRandomNumbers
 from noria.native.bootstrap import torch_modes
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
 from noria.native.client.image.origins import namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan
 from noria.native.client.image.statements import RepeatedStatement

@@ -14,8 +14,8 @@ from typing import Any, Final
 from noria.client.files.code_folders import SHOWN, CodeFolders, current_folders
 from noria.native.bootstrap.references import moved
 from noria.native.client import bootstrap
-from noria.native.client.installed import providers
-from noria.native.client.requirements import PackageOrigin, PackageResolver, places
+from noria.native.client.dependencies.installed import providers
+from noria.native.client.dependencies.requirements import PackageOrigin, PackageResolver, places
 from noria.native.own_packages import package_folders
 from noria.primitives.errors import InvalidOption
 

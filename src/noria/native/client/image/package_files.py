@@ -18,11 +18,11 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
+from noria.native.client.dependencies.requirements import places
 from noria.native.client.image.origins import namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan
 from noria.native.client.image.walk import texts_in
-from noria.native.client.requirements import places
 from noria.work.capture.analysis.bytecode import TEXT_MAX
 from noria.work.capture.origins import CannotTravel
 from noria.work.package_metadata import plugin_file, plugins_of

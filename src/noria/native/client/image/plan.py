@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, fields
 from typing import Any, NamedTuple
 
 from noria.client.files.code_folders import SHOWN, CodeFolders
+from noria.native.client.dependencies.imports import ParsedModule, read_quietly
 from noria.native.client.image.origins import SCRIPT, ModuleTransferPolicy, TransferMode
 from noria.native.client.image.reducers import PickleDependencies, Reduced
-from noria.native.client.imports import ParsedModule, read_quietly
 from noria.primitives.errors import Error
 
 

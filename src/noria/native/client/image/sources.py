@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from noria.native.bootstrap.modules import Sources
 from noria.native.bootstrap.references import PACKAGE, SOURCES
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
+from noria.native.client.dependencies.requirements import PackageOrigin, Requirements
 from noria.native.client.image.origins import SCRIPT, PicklePurpose, TransferMode
 from noria.native.client.image.package_files import DataFiles, PackedPackage, pack_editable, pack_installed
 from noria.native.client.image.plan import ImageContents, ImagePlan
 from noria.native.client.image.sink import section
-from noria.native.client.requirements import PackageOrigin, Requirements
 
 
 class ImageDependencies(NamedTuple):

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from noria.native.bootstrap import rebuild
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
 from noria.native.client.image.layer import LayerPickler, Stage
 from noria.native.client.image.origins import SCRIPT, TransferMode, namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan, ModuleVariable, RebuildStep

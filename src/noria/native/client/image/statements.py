@@ -21,7 +21,7 @@ from types import CodeType
 from typing import Any, Final, NamedTuple
 
 from noria.native.bootstrap import rebuild
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
 from noria.native.client.image.origins import SCRIPT, TransferMode, library_name, module_of, namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan, ModuleVariable, RebuildStep, Uncopyable
 from noria.native.client.image.walk import OwnedStep, ReferenceWalker, is_light

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from noria.native.bootstrap import copies, misses, rebuild, systems
 from noria.native.bootstrap.references import global_name
-from noria.native.client import imports
+from noria.native.client.dependencies import imports
 from noria.native.client.image.origins import SCRIPT, TransferMode, library_name, module_of, namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan, ModuleVariable, RebuildStep, Uncopyable
 from noria.native.client.image.reducers import is_type_variable

@@ -10,9 +10,9 @@ from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.recruiting import Recruiter
 from noria.native.client.job.units import NativeUnitTable
-from noria.native.client.search import no_machine
-from noria.native.client.sleepers import AwaitedMachine
-from noria.native.client.software import has_software
+from noria.native.client.matchmaking.search import no_machine
+from noria.native.client.matchmaking.sleepers import AwaitedMachine
+from noria.native.client.matchmaking.software import has_software
 from noria.primitives.types import Address
 
 ASLEEP_SECONDS: Final = 20.0

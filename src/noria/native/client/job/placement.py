@@ -19,8 +19,8 @@ from noria.native.client.job.moves import CallMover
 from noria.native.client.job.recruiting import Recruiter
 from noria.native.client.job.reserving import ask_for_forecasts, places_to_reserve
 from noria.native.client.job.units import NativeUnitTable, likeness
-from noria.native.client.search import no_machine
-from noria.native.client.software import SoftwareSurvey
+from noria.native.client.matchmaking.search import no_machine
+from noria.native.client.matchmaking.software import SoftwareSurvey
 from noria.native.shapes import shape_of
 
 FILL_SECONDS_PER_CALL: Final = 0.00005

@@ -21,9 +21,9 @@ from noria.market.requester.errors import JobError
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
-from noria.native.client.search import lacks
-from noria.native.client.sleepers import Sleepers
-from noria.native.client.software import SoftwareSurvey
+from noria.native.client.matchmaking.search import lacks
+from noria.native.client.matchmaking.sleepers import Sleepers
+from noria.native.client.matchmaking.software import SoftwareSurvey
 from noria.primitives.types import Address
 
 ROUND_SECONDS: Final = 10.0

@@ -31,7 +31,7 @@ from noria.native.client.job.recruiting import LateHiring, Recruiter
 from noria.native.client.job.units import NativeUnitTable
 from noria.native.client.job.waits import WaitReasons
 from noria.native.client.job.watchdog import QUEUE_SECONDS, NativeWatchdog
-from noria.native.client.software import SoftwareSurvey
+from noria.native.client.matchmaking.software import SoftwareSurvey
 from noria.primitives.types import Address
 
 

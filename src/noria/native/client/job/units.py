@@ -19,12 +19,12 @@ from noria.native.calls import split_input
 from noria.native.client.assignment.ahead import CallTimes
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
-from noria.native.client.details import GIVES_LINKS
+from noria.native.client.files.details import GIVES_LINKS
 from noria.native.client.job.failures import JobFailures
 from noria.native.client.job.limit import RunLimit
+from noria.native.client.matchmaking.software import needs_of
 from noria.native.client.reports import CallReport, agreed_log
 from noria.native.client.result import NativeResult
-from noria.native.client.software import needs_of
 from noria.primitives.types import Wei
 from noria.work.units.receipts import Status
 

@@ -5,7 +5,7 @@ another order in each process, so the resume folder keeps such pickles until the
 them with the user's files and secrets, so they are sealed with a key that the folder does not hold.
 
 The same tables keep the times of a unit's files. These need no seal, because a later run uses them only to
-find a unit that a miner has already. See `noria.native.client.details`.
+find a unit that a miner has already. See `noria.native.client.files.details`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from noria.client.resume.record import ResultRecord
 from noria.client.resume.stored import pack, unpack
 from noria.client.resume.symbols import SetOrder
 from noria.client.resume.tables import ResumeTables
-from noria.native.client.details import EARLIER_MAX, KEPT_SECONDS
+from noria.native.client.files.details import EARLIER_MAX, KEPT_SECONDS
 from noria.native.client.functions import NativeCall
 from noria.primitives.hashes import blake3
 from noria.primitives.seals import seal, unseal

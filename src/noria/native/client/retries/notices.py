@@ -7,7 +7,7 @@ from typing import Final
 
 from noria.native.calls import Call
 from noria.native.client.reports import CallReport
-from noria.native.jail.leftovers import LISTED_MAX
+from noria.native.jail.salvage.leftovers import LISTED_MAX
 from noria.native.notes import DROPPED
 
 IN_PLACE_NOTICE: Final = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from noria.client.files.advice import correct
+from noria.client.files.diagnostics.advice import correct
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.verification.verified_result import VerifiedResult

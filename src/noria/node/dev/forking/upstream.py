@@ -20,9 +20,9 @@ from msgspec import Raw
 
 from noria._core import UpstreamFailure
 from noria.primitives.backoff import Backoff
-from noria.primitives.http_post import HttpPoster, request_path
+from noria.primitives.http.post import HttpPoster, request_path
+from noria.primitives.http.retry_after import retry_after_seconds
 from noria.primitives.json_limits import is_deep, is_simple
-from noria.primitives.retry_after import retry_after_seconds
 from noria.primitives.text import mask_unprintable
 
 WAIT_SECONDS: Final = 20.0

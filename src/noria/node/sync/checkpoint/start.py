@@ -22,18 +22,18 @@ from noria.chain.step_store import keep_steps
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.snapshot_encoding import encode_snapshot
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import Checkpoint
+from noria.consensus.votes.messages import Checkpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.light.anchors import Anchor
 from noria.light.checkpoints import format_checkpoint, is_recent, require_recent
 from noria.light.errors import ConflictingFinality, DisputedCheckpoint, LightError
 from noria.light.genesis import genesis_anchor
-from noria.network.first_checkpoint import establish
+from noria.network.joining.first_checkpoint import establish
+from noria.network.joining.steps import Findings, Followed, StepFollower
 from noria.network.peers import PeerId
 from noria.network.state.download import STATE_BYTES_MAX, Progress, StateDownload
 from noria.network.state.errors import StateUnavailable
 from noria.network.state.sources import Sources
-from noria.network.steps import Findings, Followed, StepFollower
 from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol
 from noria.node.errors import ChainMismatch

@@ -10,11 +10,11 @@ from typing import Self
 
 from msgspec.structs import replace
 
-from noria.chain.work_archive import WorkArchive
+from noria.chain.certificates.work_archive import WorkArchive
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.genesis import origin_root
+from noria.network.discovery.outbound import named_peer
 from noria.network.names import has_name
-from noria.network.outbound import named_peer
 from noria.network.transport import peer_id
 from noria.node.config import NodeConfig
 from noria.node.devnet.founding import Founder, first_work, sign_genesis

@@ -22,10 +22,10 @@ from noria.client.wallet_jobs import find_jobs
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.operate.miner.folder import ACCOUNT, MineFolder, read_account
-from noria.operate.miner.leaving import leave_registry, send_command
 from noria.operate.miner.local_miner import is_current
-from noria.operate.miner.registration import standing_of
-from noria.operate.miner.voters import LEAVING_EPOCHS, read_voters
+from noria.operate.miner.registry.leaving import leave_registry, send_command
+from noria.operate.miner.registry.registration import standing_of
+from noria.operate.miner.registry.voters import LEAVING_EPOCHS, read_voters
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid
 from noria.operate.network.stopping import BeforeStop, at_once

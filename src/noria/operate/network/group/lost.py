@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from noria.chain.group_consent import declare_lost, read_lost, withdraw_lost
+from noria.chain.group.consent import declare_lost, read_lost, withdraw_lost
 from noria.client.providers.endpoint import Endpoint
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE

@@ -33,7 +33,7 @@ from noria.operate.network.group.returning import LeftBehind, give_up_branch, st
 from noria.operate.network.group.settings import member_config
 from noria.operate.network.group.using import select_own_network
 from noria.primitives.concurrency.background import BackgroundTasks
-from noria.primitives.error_text import describe
+from noria.primitives.diagnostics.error_text import describe
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system import require_linux

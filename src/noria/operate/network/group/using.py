@@ -13,6 +13,7 @@ from typing import Final
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
 from noria.client.estimates.quotes import ASKED_MAX, read_offers
+from noria.client.funding.sponsors import seek_admission
 from noria.client.job.setup import Connected
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import save_folder
@@ -24,11 +25,10 @@ from noria.client.providers.saved_network import (
     load_network,
     save_network,
 )
-from noria.client.sponsors import seek_admission
 from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
 from noria.market.requester.machine_names import machine_name
 from noria.market.sponsorship import Sponsor
-from noria.native.client.search import NativeSearch
+from noria.native.client.matchmaking.search import NativeSearch
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
 from noria.node.group.invitation import GroupKeys, Invitation
 from noria.node.group.inviter import Inviter

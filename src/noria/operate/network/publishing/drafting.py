@@ -11,7 +11,7 @@ from pathlib import Path
 
 from noria.execution.spec.chain_spec import SpecError
 from noria.execution.spec.upgrades import Upgrade, cancelled, scheduled, upgrades_of
-from noria.network.network_file import NetworkFile, NetworkFileError, encode_file, parse_draft
+from noria.network.joining.network_file import NetworkFile, NetworkFileError, encode_file, parse_draft
 from noria.operate.miner.folder import saved_settings
 from noria.operate.network.publishing.seeds import complete_seeds
 from noria.operate.network.publishing.signing import FileSigner

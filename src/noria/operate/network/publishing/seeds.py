@@ -9,9 +9,9 @@ from ipaddress import ip_address
 from typing import Final
 
 from noria.network.config import TransportConfig
+from noria.network.discovery.probe import probe
 from noria.network.errors import TransportError
 from noria.network.names import resolve
-from noria.network.probe import probe
 from noria.node.group.invitation import PEER_PORT
 from noria.node.storage.stored_chain import StoredChain
 from noria.operate.network.publishing.signing import seed_owners

@@ -13,7 +13,7 @@ import msgspec
 
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import Upgrade, upgrades_of
-from noria.network.file_sources import (
+from noria.network.joining.file_sources import (
     FILE_NAME,
     load_files,
     read_bounded,
@@ -21,7 +21,7 @@ from noria.network.file_sources import (
     source_urls,
     store_newest,
 )
-from noria.network.network_file import (
+from noria.network.joining.network_file import (
     NetworkFile,
     NetworkFileError,
     WrongGenesisRoot,

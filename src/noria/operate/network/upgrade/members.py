@@ -25,9 +25,9 @@ from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.execution.spec.upgrades import upgrades_of
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.network.config import TransportConfig
+from noria.network.discovery.peer_lists import socket_of
 from noria.network.errors import ProtocolUnsupported, TransportError
 from noria.network.messages import PeerStatus, decode_status, encode_status
-from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerId
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport, peer_id

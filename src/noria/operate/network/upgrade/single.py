@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from noria.network.file_sources import FILE_NAME, read_stored
+from noria.network.joining.file_sources import FILE_NAME, read_stored
 from noria.node.public_network import listed_spec
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.node.storage.stored_chain import StoredChain

@@ -10,7 +10,7 @@ from noria.work.capture.buffers import BUFFER_MIN, DataTooLarge
 from noria.work.capture.data_writer import NOT_REBUILT, SharingWriter
 from noria.work.capture.large.repeats import STRINGS
 from noria.work.capture.recipes import StepRef, encode_with_refs
-from noria.work.capture.science_writer import ScienceWriter
+from noria.work.capture.science.writer import ScienceWriter
 from noria.work.carried import value_guest
 from noria.work.guest import container
 from noria.work.guest.encoder import VERSION

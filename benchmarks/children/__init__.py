@@ -1,0 +1,1 @@
+"""Benchmarks of child chains, and of the applications that span chains."""

@@ -1,0 +1,1 @@
+"""What drives a node through JSON-RPC: a client, transactions, load and a developer's tools."""

@@ -1,0 +1,292 @@
+"""Warn if a function's use of files would silently give another result in a call.
+
+`exists` and `glob` miss a file that stays on this machine or that another call wrote, times differ, ``tmp``
+is scratch space, and a path may lack its upper folders.
+"""
+
+from __future__ import annotations
+
+import glob
+import posixpath
+import re
+import threading
+import warnings
+from collections import Counter
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from types import FunctionType
+from typing import Any, Final
+
+from noria.client.files.code_folders import WITHHELD, CodeFolders, current_folders
+from noria.client.files.delivery.differences import DOUBTED, REMOVED
+from noria.client.files.diagnostics.alias_checks import alias_problem, parameters_of
+from noria.client.files.diagnostics.missing import RESPELL, SYSTEM, MissingFileSearch
+from noria.client.files.errors import FileNotSent, FileNotWritten
+from noria.client.files.inputs.absolute_names import UNLINKED, CurrentFolder
+from noria.client.files.output import say
+from noria.client.files.outside import UNREACHED
+from noria.client.files.places import WrittenPlaces, paths_of, versions_in
+from noria.client.files.renaming import RENAMED, Renaming
+from noria.client.files.report import FileReport
+from noria.client.files.unit_files import Review
+from noria.client.survey import is_own, survey
+from noria.work.files.manifest import Folder
+from noria.work.files.source import FolderSource
+from noria.work.results.doubts import DoubtWatch
+from noria.work.results.notices import SandboxWarning
+
+TIMES: Final = frozenset(
+    name
+    for time in ("mtime", "ctime", "atime", "birthtime")
+    for name in (f"get{time}", f"st_{time}", f"st_{time}_ns", f"ST_{time.upper()}")
+)
+UNSENT_TIMES: Final = frozenset(name for name in TIMES if "mtime" not in name.lower())
+"""No program can set the other times of a file, or keep them from changing, so a jail gives only one."""
+LINK_READERS: Final = frozenset(
+    {"subprocess", "Popen", "check_call", "check_output", "system", "popen", "make_archive"}
+)
+"""Python follows a link to a folder, but other programs and archives may not."""
+TAR_WRITER: Final = frozenset({"tarfile", "add"})
+"""`tarfile` follows a link to read an archive, but stores a link that is added to one."""
+FOLDER_MAKERS: Final = frozenset({"Path", "mkdir", "makedirs", "chdir", "path", "copytree", "extractall"})
+SCRATCH_PATH: Final = re.compile(r"(\./)?tmp/|\./tmp\Z")
+SCRATCH_NAME: Final = re.compile(r"(\./)?tmp(/|\Z)")
+ABSENCE_MARK: Final = re.compile(r"(\A|/)models--[^/]+/\.no_exist(/|\Z)")
+CALLS_MAX: Final = 16
+"""Number of a function's units that are checked before they run."""
+LISTED_MAX: Final = 1_000_000
+"""Number of names that one function's listings may read from the disk, which takes a few seconds."""
+WRITTEN_MAX: Final = 4096
+"""Number of the latest written files whose names are kept."""
+ELSEWHERE: Final = ".noria/script"
+"""The place of a script whose own folder cannot be a part of the sandbox."""
+STAYS: Final = (
+    "looks for files, and will not find {!r}, which stays on this machine: pass it as a Path argument, or "
+    "name it in files="
+)
+UNLESS_OFFERED: Final = (
+    "looks for files, and finds {!r} only on machines whose owners offer it with --native-path. To send it "
+    "from here, pass it as a Path argument, or name it in files="
+)
+ONLY_WRITES: Final = (
+    "looks for files, and will not find {!r}, because writes= sends no files, even of a folder that is an "
+    "argument: name it in files= too, or pass the file's own Path"
+)
+IN_SCRATCH: Final = (
+    "names {!r}, but tmp is a call's scratch space, so files written there are discarded: use another folder "
+    "for results, and tempfile for temporary files"
+)
+WRITTEN: Final = (
+    "looks for or appends to {!r}, which another call wrote, but each call has a folder of its own: return "
+    "the data instead, or wait for that call and pass its saved file as a Path argument"
+)
+_OUTPUTS: Final[dict[Path, None]] = {}
+"""The output folders of this process. A later executor's calls may look for the files of an earlier one."""
+
+
+class Lookups:
+    """Warns if one of an executor's calls looks for a file that it does not get, once for each function."""
+
+    def __init__(
+        self, output: Path | None, current: CurrentFolder, places: WrittenPlaces | None, *, is_native: bool
+    ) -> None:
+        self._output = output
+        self._current = current
+        self._places = places
+        self._is_native = is_native
+        self._code_folders = CodeFolders(current_folders())
+        self._checked: Counter[Hashable] = Counter()
+        self._listed: Counter[Hashable] = Counter()
+        self._warned: set[tuple[Hashable, object]] = set()
+        self._code_roots: dict[str, None] = {}
+        self._written: dict[str, None] = {}
+        self._lock = threading.Lock()
+        self.on_programs: Callable[[str], None] = lambda _: None
+        """Gets the strings of a native call whose code has one of the `LINK_READERS`."""
+        self._watch = DoubtWatch()
+        if output is not None:
+            _OUTPUTS[output] = None
+
+    def check(
+        self,
+        function: Callable[..., Any],
+        kind: Hashable,
+        positional: Sequence[object],
+        named: Mapping[str, object],
+        source: FolderSource | None,
+        renaming: Renaming,
+        sent: Iterable[object],
+    ) -> Review:
+        """Warn of what the code that is `sent` with a call shows, and return the check for its end."""
+        name = getattr(function, "__qualname__", "the function")
+        # A library's function, such as Dask's, may bring another function of the user in each call.
+        is_carrier = type(function) is FunctionType and not is_own(function)
+        values = [*positional, *named.values()]
+        if is_carrier and (helpers := list(filter(is_own, survey(function, values).functions))):
+            name = helpers[0].__qualname__
+            kind = kind, *(one.__code__ for one in helpers)
+        if self._checked[kind] < CALLS_MAX:
+            self._checked[kind] += 1
+            found = survey(function, values, sent)
+            for one in found.functions if "__file__" in found.names else ():
+                file = Path(one.__code__.co_filename).absolute()
+                self.note_code(file, str(one.__module__).count(".") + (file.name == "__init__.py"))
+            texts = [*found.texts, *found.strings]
+            if self._is_native:
+                problems = _native_surprises(found.names, source)
+                if not LINK_READERS.isdisjoint(found.names) or TAR_WRITER.issubset(found.names):
+                    self.on_programs(" ".join(texts))
+            else:
+                problems = surprises(found.names, texts, source)
+            if renaming.names:
+                problems[FileNotSent] = alias_problem(
+                    found, renaming, parameters_of(function, positional, named)
+                )
+            for category, text in self._news(name, kind, problems).items():
+                warnings.warn(text, category, stacklevel=1)
+        return self.review_of(name, kind, source, renaming)
+
+    def note_code(self, file: Path, depth: int = 0) -> None:
+        """Learn of code that uses ``__file__``. The sandbox gives it only the last `depth` of its folders."""
+        for root in () if self._is_native else file.parents[depth : depth + 1]:
+            if root != self._current.path:
+                self._code_roots[glob.escape(self._relative(str(root)))] = None
+
+    def review_of(self, name: str, kind: Hashable, source: FolderSource | None, renaming: Renaming) -> Review:
+        """Return the check for the end of a call. Its warnings begin with `name`."""
+        return partial(self._review, name, kind, source, renaming)
+
+    def _review(
+        self,
+        name: str,
+        kind: Hashable,
+        source: FolderSource | None,
+        renaming: Renaming,
+        own: Collection[str],
+        report: FileReport,
+    ) -> dict[type[Warning], str]:
+        """Note a call's `own` files, and return the warnings that its report deserves."""
+        problems: dict[type[Warning], str] = {}
+        with self._lock:
+            if (report.sought or report.probed) and (kind, FileNotSent) not in self._warned:
+                search = MissingFileSearch(source, may_list=self._listed[kind] < LISTED_MAX)
+                problems[FileNotSent] = self._missed(search, source, renaming, own, report)
+                self._listed[kind] += search.entries_read
+            self._written.update(dict.fromkeys(own))
+            for oldest in list(islice(self._written, max(0, len(self._written) - WRITTEN_MAX))):
+                del self._written[oldest]
+        # A jail reports its scratch space itself. The folders of `tempfile` begin with ``tmp``.
+        unread = () if self._is_native else report.fresh.difference(report.read)
+        if left := [path for path in unread if re.match(r"tmp/(?!tmp\w{8})", path)]:
+            problems[FileNotWritten] = IN_SCRATCH.format(f"/{min(left)[:200]}")
+        if source is not None and self._places is None:
+            self._tell_of_removal(kind, source.folder, report, has_missed=bool(problems.get(FileNotSent)))
+        return self._news(name, kind, problems)
+
+    def _tell_of_removal(self, kind: Hashable, sent: Folder, report: FileReport, *, has_missed: bool) -> None:
+        reason = DOUBTED if has_missed or self._watch.has_doubts else REMOVED
+        for path in (one.rstrip("/") for one in report.removed):
+            if (kind, REMOVED) not in self._warned and (path in paths_of(sent) or path in versions_in(sent)):
+                self._warned.add((kind, REMOVED))
+                say(f"{path!r} stays on this machine: {reason}")
+
+    def _missed(
+        self,
+        search: MissingFileSearch,
+        source: FolderSource | None,
+        renaming: Renaming,
+        own: Collection[str],
+        report: FileReport,
+    ) -> str:
+        patterns = [f"/{one}" if one.startswith(f"{RENAMED}/") else one for one in report.inputs(list(own))]
+        # Hugging Face's library works without its hidden marks for the files that a model does not have.
+        patterns = [one for one in patterns if not ABSENCE_MARK.search(one)]
+        # A library may look beside the file of the code that calls it.
+        patterns = [self._code_folders.original(one) if one.startswith(WITHHELD) else one for one in patterns]
+        if report.is_cut:
+            # The lost names most likely differ from the noted ones in their numbers.
+            patterns += [re.sub(r"\d+", "*", one) for one in report.sought]
+        rooted = (one for one in report.rooted if not search.is_sent(one.partition("/")[0]))
+        patterns += [f"{root}/{one}" for one in rooted for root in ("", "~")]
+        for root in list(self._code_roots):
+            patterns += [f"{root}/{one.removeprefix(ELSEWHERE)}" for one in report.sought]
+        if self._is_native:
+            # The folder above a jail's working folder is its root.
+            patterns += [f"..{one}" for one in report.sought if one.startswith("/") and not SYSTEM.match(one)]
+        if not report.is_observed:
+            # A command's patterns come from its words, and not from its jail.
+            patterns = [self._relative(one) if source and source.folder.entries else one for one in patterns]
+        if missing := search.beside(patterns, renaming):
+            return STAYS.format(missing)
+        if missing := search.among(patterns, self._written, own):
+            return WRITTEN.format(missing)
+        outputs = list(_OUTPUTS)
+        for folder in outputs:
+            is_near = folder == self._output or _is_below_current(folder)
+            if is_near and (missing := search.saved(patterns, folder, own)):
+                return WRITTEN.format(missing)
+        missing = search.here(patterns, outputs)
+        return missing and self._not_found(search, missing)
+
+    def _not_found(self, search: MissingFileSearch, path: str) -> str:
+        name = self._relative(path)
+        if search.is_sent(name):
+            return (
+                f"did not find {path!r}, which was sent: {UNREACHED if name.startswith('..') else UNLINKED}"
+            )
+        if cause := search.cause(path):
+            return f"will not find {path!r}: {cause}; {RESPELL}"
+        if self._places and self._places.covers(name):
+            return ONLY_WRITES.format(path)
+        # No offer lists its machine's folders, so the client cannot tell whether a call sees this one.
+        return (UNLESS_OFFERED if self._is_native and path.startswith("/") else STAYS).format(path)
+
+    def _relative(self, path: str) -> str:
+        is_users = path.startswith("/") and not SYSTEM.match(path)
+        return posixpath.relpath(path, self._current.path) if is_users else path
+
+    def _news(
+        self, name: str, kind: Hashable, problems: Mapping[type[Warning], str]
+    ) -> dict[type[Warning], str]:
+        new = {
+            one: f"{name} {text}"
+            for one, text in problems.items()
+            if text and (kind, one) not in self._warned
+        }
+        self._warned.update((kind, category) for category in new)
+        return new
+
+
+def _is_below_current(folder: Path) -> bool:
+    with suppress(OSError):
+        return folder.is_relative_to(Path.cwd())
+    return False
+
+
+def surprises(names: Set[str], texts: Iterable[str], source: FolderSource | None) -> dict[type[Warning], str]:
+    """Say what silently differs in the sandbox for code with these names and strings, given its folder."""
+    found: dict[type[Warning], str] = {}
+    if (used := TIMES & names) and _has_files(source):
+        found[SandboxWarning] = (
+            f"uses {min(used)}, but the times of your files do not travel, and follow the order of their "
+            "names instead: read the times on your machine, and pass them as arguments"
+        )
+    # A bare `tmp` is more often the name of a column or a variable.
+    pattern = SCRATCH_PATH if FOLDER_MAKERS.isdisjoint(names) else SCRATCH_NAME
+    if path := next(filter(pattern.match, texts), ""):
+        found[FileNotWritten] = IN_SCRATCH.format(path[:200])
+    return found
+
+
+def _native_surprises(names: Set[str], source: FolderSource | None) -> dict[type[Warning], str]:
+    if (used := UNSENT_TIMES & names) and _has_files(source):
+        text = f"uses {min(used)}, but only the modification times of your files travel: use these"
+        return {SandboxWarning: text}
+    return {}
+
+
+def _has_files(source: FolderSource | None) -> bool:
+    return source is not None and any(entry.path[-1] != "/" for entry in source.folder.entries)

@@ -1,0 +1,247 @@
+"""List the files below a path that the user has named, and refuse what must stay on this machine."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path, PurePath
+from typing import Final, NamedTuple
+
+from noria.client.files.errors import refusal
+from noria.client.files.hub.cache import cache_folders, is_blob, repository_of
+from noria.client.files.hub.torch_cache import TORCH_SCHEME, is_in_torch_cache
+from noria.client.files.inputs.hashing import Version
+from noria.client.files.inputs.hidden import NO_HIDDEN, HiddenNames, may_be_returned
+from noria.work.files.manifest import FILES_MAX, FOLDER_BYTES_MAX
+from noria.work.units.ids import BlobId
+from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
+
+HIDDEN: Final = "hidden files and folders often hold secrets", "copy it to a name without a leading dot"
+IN_TORCH_CACHE: Final = (
+    f'name its weights as in files=["{TORCH_SCHEME}resnet18-*"], or all with "{TORCH_SCHEME}*"'
+)
+LINK_LEAVES: Final = "it is a link that leaves its folder"
+TOO_MANY_FILES: Final = f"a call gets at most {FILES_MAX:,} files"
+"""The reasons of the refusals whose remedies suit only calls."""
+LEAVES: Final = LINK_LEAVES, "copy the target, or pass it as an argument with Path(...).resolve()"
+NEVER_WHOLE: Final = re.compile(r"/(\.git|\.noria-[^/]*)\Z")
+"""A repository's settings may hold a token, and Noria's own files are no results."""
+LOG_SUFFIX: Final = "-wal"
+LOG_MAGICS: Final = (b"\x37\x7f\x06\x82", b"\x37\x7f\x06\x83")
+"""The first bytes of SQLite's write-ahead log."""
+
+
+class LocalFile(NamedTuple):
+    """A file at a resolved path, or an empty directory if `version` is None."""
+
+    real: str
+    version: Version | None
+
+    @property
+    def size(self) -> int:
+        """The size in bytes."""
+        return self.version.size if self.version else 0
+
+
+@dataclass(eq=False, slots=True)
+class Tree:
+    """What a named path holds.
+
+    Attributes
+    ----------
+    path
+        The path as the user gave it.
+    files
+        The files by what follows that path: nothing for the file itself, otherwise such as ``/a/b.csv``. An
+        empty directory ends with ``/``.
+    hidden
+        The hidden files and folders that are left out.
+    chunks
+        The chunk ids by the keys of `files`, once these are hashed.
+    details
+        The time of each file and of each folder, which ends with ``/``, whether a file is executable,
+        and its permissions unless they are the usual ones.
+    """
+
+    path: Path
+    files: dict[str, LocalFile] = field(default_factory=dict)
+    hidden: list[str] = field(default_factory=list)
+    chunks: dict[str, tuple[BlobId, ...]] = field(default_factory=dict)
+    size: int = 0
+    details: dict[str, tuple[int, ...]] = field(default_factory=dict)
+
+
+def scan(
+    path: Path,
+    current: Path,
+    bytes_max: int,
+    skips: Callable[[str], bool] = lambda _: False,
+    *,
+    named: Container[Path] = (),
+    hidden: HiddenNames = NO_HIDDEN,
+) -> Tree:
+    """List an existing path without reading its files. `current` is the resolved current folder.
+
+    `skips` gets each resolved path below it, and may leave that out. The `named` links may lead anywhere.
+    A snapshot may lie in Hugging Face's hidden cache, and link to its blobs. Of the hidden files below
+    the path, only those that `hidden` admits are listed. A path that goes whole may be hidden itself, and
+    its links may lead to whatever is visible in the current folder.
+
+    Raises
+    ------
+    CannotTravel
+        If the path is hidden or too large, or if it is or holds a device, a pipe, a link that leaves or
+        a database with a write-ahead log.
+    """
+    tree = Tree(path)
+    given = Path("/", *(current / path).parts[1:])
+    real = Path(os.path.realpath(given))
+    repository = repository_of(given)
+    project = current if given in hidden.whole else None
+    # A miner could otherwise return a link to a sent folder, and then get that folder's hidden files.
+    inner = (step for step in (given, *given.parents) if current in step.parents)
+    is_whole = project is not None and not any(may_be_returned(step, current) for step in inner)
+    if repository and (real.is_relative_to(repository / "snapshots") or is_blob(real, repository)):
+        is_cached = repository.parent in map(Path.resolve, cache_folders())
+        if _is_hidden(real, repository if is_cached else current):
+            raise refusal(path, *HIDDEN)
+    elif is_whole:
+        pass
+    elif (_is_hidden(given, current) and project is None) or _is_hidden(real, current):
+        raise refusal(path, HIDDEN[0], IN_TORCH_CACHE if is_in_torch_cache(real) else HIDDEN[1])
+    elif real != given:
+        # Links above the current folder belong to the machine's layout, such as /tmp on macOS.
+        for step in (given, *(parent for parent in given.parents if current in parent.parents)):
+            is_chosen = Path(os.path.normpath(step)) in named
+            if (
+                not is_chosen
+                and step.is_symlink()
+                and not Path(os.path.realpath(step)).is_relative_to(step.parent.resolve())
+            ):
+                raise refusal(path if step is given else step, *LEAVES)
+
+    def admits(found: str) -> bool:
+        is_own = is_whole and found.startswith(f"{real}/")
+        return hidden.admits(found) or (is_own and not NEVER_WHOLE.search(found))
+
+    _add(tree, real, bytes_max, skips, admits, project)
+    return tree
+
+
+def detail_of(status: os.stat_result) -> tuple[int, ...]:
+    """Return a file's row in `Tree.details`."""
+    row = status.st_mtime_ns, bool(status.st_mode & stat.S_IXUSR)
+    mode = status.st_mode & 0o777
+    return row if mode in (0o644, 0o755) else (*row, mode)
+
+
+def check_size(what: object, files: int, size: int, bytes_max: int) -> None:
+    """Raise `CannotTravel` if one folder cannot hold so many files or bytes."""
+    remedy = "split the data, and pass each call only its part as a Path argument"
+    if files > FILES_MAX:
+        raise refusal(what, TOO_MANY_FILES, f"pack them in an archive, or {remedy}")
+    if size > bytes_max:
+        if bytes_max == FOLDER_BYTES_MAX:
+            remedy += ". NativeExecutor takes more, but verifies nothing"
+        call = "a call"
+        if bytes_max == SEALED_FOLDER_BYTES_MAX:
+            call = "a confidential call"
+            remedy = f"compress them, for example as .csv.gz, or {remedy}"
+        raise refusal(what, f"{call} gets at most {bytes_max >> 20:,} MiB of files", remedy)
+
+
+def amount_of(trees: Iterable[Tree]) -> str:
+    """Describe the number and the size of some trees' files. Links to one file add nothing to an upload."""
+    files = [file for tree in trees for file in tree.files.values() if file.version is not None]
+    size = sum(file.size for file in set(files))
+    amount = f"{size / 1e6:,.1f} MB" if size >= 100_000 else f"{size:,} bytes"
+    return f"{len(files):,} file{'' if len(files) == 1 else 's'}, {amount}"
+
+
+def _add(
+    tree: Tree,
+    root: Path,
+    bytes_max: int,
+    skips: Callable[[str], bool],
+    admits: Callable[[str], bool],
+    project: Path | None,
+) -> None:
+    """List the files. Only a tree that goes whole has a `project`, in which its links may end."""
+    pending: list[tuple[str, str, tuple[str, ...]]] = [("", str(root), ())]
+    while pending:
+        name, real, above = pending.pop()
+        shown = f"{tree.path}{name}"
+        try:
+            shown.encode()
+            status = os.lstat(real)
+            if stat.S_ISLNK(status.st_mode):
+                real = _target(shown, real, root, project)
+                status = os.lstat(real)
+            if real in above:
+                raise refusal(shown, "it is a link to a folder above it", "remove the link")
+            names = os.listdir(real) if stat.S_ISDIR(status.st_mode) else None  # noqa: PTH208
+        except UnicodeEncodeError:
+            raise refusal(shown, "its name is not UTF-8", "rename it") from None
+        except OSError as error:
+            raise refusal(shown, f"it cannot be read ({error.strerror})", "repair or remove it") from error
+        if names is not None:
+            unsent = {each for each in names if each.startswith(".") and not admits(f"{real}/{each}")}
+            tree.hidden += [f"{shown}/{each}" for each in sorted(unsent)]
+            visible = [each for each in names if each not in unsent and not skips(f"{real}/{each}")]
+            pending += [(f"{name}/{each}", f"{real}/{each}", (*above, real)) for each in visible]
+            tree.details[f"{name}/"] = status.st_mtime_ns, False
+            if not visible:
+                tree.files[f"{name}/"] = LocalFile(real, None)
+        elif stat.S_ISREG(status.st_mode):
+            tree.files[name] = LocalFile(real, Version.of(status))
+            tree.details[name] = detail_of(status)
+            tree.size += status.st_size
+            if not name or name.endswith(LOG_SUFFIX):
+                _refuse_log(shown.removesuffix(LOG_SUFFIX), real.removesuffix(LOG_SUFFIX) + LOG_SUFFIX)
+        else:
+            raise refusal(shown, "it is a device, pipe or socket", "save its data in a file")
+        check_size(tree.path, len(tree.files) + len(pending), tree.size, bytes_max)
+
+
+def _refuse_log(database: str, log: str) -> None:
+    """Refuse a database whose latest rows a call would silently miss."""
+    start = b""
+    with suppress(OSError):
+        if stat.S_ISREG(os.lstat(log).st_mode):
+            with Path(log).open("rb") as file:
+                start = file.read(4)
+    if start in LOG_MAGICS:
+        raise refusal(
+            database,
+            f"its latest changes may be only in SQLite's {LOG_SUFFIX} file",
+            "run `pragma wal_checkpoint(truncate)` on it first, and close it if a call changes it",
+        )
+
+
+def _target(shown: str, link: str, root: Path, project: Path | None) -> str:
+    target = Path(os.path.realpath(link, strict=True))
+    repository = repository_of(Path(link))
+    if repository and is_blob(target, repository) and not _has_dot([target.name]):
+        return str(target)
+    if project is not None and target.is_relative_to(root):
+        return str(target)
+    root = project or root
+    if not target.is_relative_to(root):
+        raise refusal(shown, *LEAVES)
+    if _has_dot(target.relative_to(root).parts):
+        raise refusal(shown, f"it is a link to a hidden file, and {HIDDEN[0]}", "copy the target")
+    return str(target)
+
+
+def _is_hidden(path: PurePath, current: PurePath) -> bool:
+    """Whether a path has a hidden part that the current folder does not share."""
+    # Few paths have any, and the comparison takes longer than reading a small file.
+    return _has_dot(path.parts) and _has_dot(path.relative_to(os.path.commonpath([path, current])).parts)
+
+
+def _has_dot(parts: Iterable[str]) -> bool:
+    return any(part.startswith(".") and part != ".." for part in parts)

@@ -1,0 +1,11 @@
+"""What a native call imports: the packages that miners install, and the modules that are sent as source.
+
+A jail has none of the user's modules. A miner installs a distribution from its package index, in the user's
+version. A module that no index has must travel with the call.
+
+- `imports.py` reads the source of the user's modules, and follows their imports.
+- `installed.py` lists this machine's distributions, and judges whether an index is likely to have each.
+  `leftover_metadata.py` finds the version of a package that has several folders of metadata.
+- `requirements.py` decides which packages miners install.
+- `private_indexes.py` warns of a package whose name a stranger may own on the miners' index.
+"""
