@@ -13,8 +13,8 @@ for lack of one.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `turns.py` repeats a call whose copy of a file there is outdated.
-  `protected.py` limits the place ``.``.
-  `views.py` gives a view further files, and the ``outputs=`` that `declared.py` has checked.
+  `protected.py` limits the place ``.``. `views.py` gives a view further files, and the ``outputs=`` that
+  `declared.py` has checked.
 - Warning: each call reports what it looks for (`report.py`). `diagnostics` warns if its result may differ
   because of a file that was not sent, and explains its errors.
 
