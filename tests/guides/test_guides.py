@@ -39,8 +39,7 @@ ONLY_IN_SOAK = {
     *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle", "oracle-mirrors")),
     *(f"docs/guide/{name}.md" for name in ("researchers", "science", "structured-output", "tables")),
     *(f"docs/guide/{name}.md" for name in ("actions", "native", "oracle-gateways")),
-    *(f"docs/operate/{name}.md" for name in ("clusters", "fast-sync", "mining", "native", "node")),
-    *(f"docs/operate/{name}.md" for name in ("oracle-reporting", "several-machines", "upgrades")),
+    *(f"docs/operate/{name}.md" for name in ("clusters", "node")),
     *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),
     *(f"examples/{name}/README.md" for name in ("insurer", "oracle", "render")),
 }
