@@ -87,11 +87,13 @@ class OpenJail:
     def run(self, order: QueuedCall) -> tuple[Ended, bool]:
         """Return a unit's result, and whether its jail can run another."""
         self._check_command(order.call)
-        self.files.lay_out(order.folder, order.call, order.run.check)
-        if (joined := order.joined) is None:
+        joined = order.joined
+        # After an interruption, a unit goes on with the call that was running.
+        self.files.lay_out(joined.folder if joined else order.folder, order.call, order.run.check)
+        if joined is None:
             return self._run_call(order)
         while True:
-            ended, is_reusable = self._run_call(replace(order, payload=joined.payload, folder=joined.folder))
+            ended, is_reusable = self._run_call(replace(order, payload=joined.payload))
             # If a later call changed a linked file, the calls that had it would have to fail.
             if not is_reusable or self.files.linked or (following := joined.next_after(ended)) is None:
                 return joined.finish(ended, order.call), is_reusable

@@ -3,48 +3,21 @@
 import base64
 import time
 from concurrent.futures import wait
-from contextlib import contextmanager
 
 import pytest
 from msgspec.structs import replace
 
-from noria import MalformedResult, NativeExecutor, OutOfFuel
+from noria import MalformedResult, OutOfFuel
 from noria.native import joined
 from noria.native.joined import LINE_START, pack_earlier
 from noria.primitives.system.limits import total_cores
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
+from tests.native.joining.pauses import CALLS, FOREVER, pause, submit_together, warm_executor
 from tests.native.joining.programs import WAIT_SECONDS, until
 from tests.native.joining.settings import calls_seem_short as calls_seem_short
 
 pytestmark = pytest.mark.long
-
-FOREVER = 600
-CALLS = 24
-
-
-def pause(number, seconds=0):
-    if seconds == FOREVER:
-        print("waiting", flush=True)
-    time.sleep(seconds)
-    return number, time.monotonic()
-
-
-@contextmanager
-def warm_executor(workers, **options):
-    executor = NativeExecutor.local(workers, memory="256 MiB", logs=False, **options)
-    try:
-        for _ in range(2):
-            assert not wait([executor.submit(pause, 0) for _ in range(8)], WAIT_SECONDS).not_done
-        yield executor
-    finally:
-        executor.shutdown(cancel_futures=True, stop_running=True)
-
-
-def submit_together(executor, seconds):
-    """Submit calls that pause for these times, by their numbers. No result makes room meanwhile."""
-    with executor._backend._joiner.lock:
-        return [executor.submit(pause, number, seconds.get(number, 0)) for number in range(CALLS)]
 
 
 @pytest.fixture

@@ -8,14 +8,15 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor
+from noria.native.jail.process import JailInterrupted
 from noria.native.joined import JoinedRun
 from noria.native.lanes import OpenJail
 from noria.work.faults import NodeFault
 from tests.market.requester.fakes import PREVIOUS, TODAY
 from tests.native.fake_miners import Miner, Submitted, call_of, ended, native_job
+from tests.native.joining.pauses import CALLS, FOREVER, submit_together, warm_executor
 from tests.native.joining.programs import WAIT_SECONDS, until
 from tests.native.joining.settings import calls_seem_short as calls_seem_short
-from tests.native.joining.test_neighbours import CALLS, FOREVER, submit_together, warm_executor
 from tests.native.virtual_jobs import calls, virtual
 
 
@@ -97,6 +98,35 @@ def test_a_miners_fault_in_a_later_call_repeats_no_neighbour(monkeypatch):
         futures = submit_together(executor, {})
         assert [future.result(WAIT_SECONDS)[0] for future in futures] == list(range(CALLS))
         assert (faults, runs.count) == ([], CALLS)
+
+
+@pytest.mark.long
+def test_an_interrupted_call_starts_again_with_its_own_file(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("noria.native.restarts.PAUSES_SECONDS", (0, 0))
+    monkeypatch.setattr("noria.native.joined.START_SECONDS", WAIT_SECONDS)
+    paths = [Path(f"{number}.txt") for number in range(CALLS)]
+    for path in paths:
+        path.write_text(path.stem)
+    run_call = OpenJail._run_call
+    faults = [JailInterrupted("a signal")]
+
+    def interrupted(jail, order):
+        if faults and order.joined is not None and len(order.joined._earlier) == 2:
+            raise faults.pop()
+        return run_call(jail, order)
+
+    monkeypatch.setattr(OpenJail, "_run_call", interrupted)
+    with NativeExecutor.local(1, memory="256 MiB") as executor:
+        for _ in range(3):
+            with executor._backend._joiner.lock:
+                futures = [executor.submit(read, path) for path in paths]
+            assert [future.result(WAIT_SECONDS) for future in futures] == [path.stem for path in paths]
+    assert not faults
+
+
+def read(path):
+    return path.read_text()
 
 
 def write(number):
