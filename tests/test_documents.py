@@ -26,6 +26,7 @@ READERS_FILES = {
     "person.py",
     "script.py",
     "totals.py",
+    "Policy.vy",
     "Raffle.vy",
     "ship.py",
 }

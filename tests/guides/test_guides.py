@@ -28,17 +28,17 @@ RUN_ELSEWHERE = {
     "examples/hospitals/README.md": "docs/guide/researchers.md",
     "examples/inference/README.md": "docs/guide/inference.md",
     "examples/pipeline/README.md": "tests/guides/test_workflows.py",
-    "examples/private-data/README.md": "docs/guide/private-data.md",
+    "examples/private-data/README.md": "docs/start/data.md",
     "examples/r-sweep/README.md": "tests/conformance/test_r.py",
     "examples/words/README.md": "tests/examples/test_words.py",
 }
 """Pages that are too costly to run twice or need a conda channel, each with the page or test that runs it."""
 ONLY_IN_SOAK = {
-    *(f"docs/guide/{name}.md" for name in ("accounts", "applications", "confidential", "private-data")),
+    *(f"docs/guide/{name}.md" for name in ("accounts", "confidential")),
     *(f"docs/guide/{name}.md" for name in ("guarantee", "hosting", "inference", "requesting")),
-    *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle", "oracle-mirrors")),
+    *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle-mirrors")),
     *(f"docs/guide/{name}.md" for name in ("researchers", "science", "structured-output", "tables")),
-    *(f"docs/guide/{name}.md" for name in ("actions", "native", "oracle-gateways")),
+    *(f"docs/guide/{name}.md" for name in ("actions", "native", "oracle-sources")),
     *(f"docs/operate/{name}.md" for name in ("clusters", "node")),
     *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),
     *(f"examples/{name}/README.md" for name in ("insurer", "oracle", "render")),
@@ -49,7 +49,7 @@ PAGES_WITH_MARK = {
     "science": {"docs/guide/science.md", "docs/guide/objects.md", "examples/models/README.md"},
     "soak": ONLY_IN_SOAK,
 }
-PATTERNS = ("README.md", "docs/guide/*.md", "docs/operate/*.md", "examples/*/README.md")
+PATTERNS = ("README.md", "docs/guide/*.md", "docs/operate/*.md", "docs/start/*.md", "examples/*/README.md")
 PAGES = sorted(
     str(path.relative_to(REPOSITORY))
     for pattern in PATTERNS
@@ -58,6 +58,11 @@ PAGES = sorted(
 )
 NETWORK_LINK = "getting-started.md#start-a-network"
 """A page with this link expects a running network. Such pages share one, and must leave it intact."""
+CONTINUES = {
+    "docs/guide/oracle-mirrors.md": "docs/start/contracts.md",
+    "docs/guide/tables.md": "docs/start/data.md",
+}
+"""Pages whose reader first follows an entrance."""
 FIXTURES = {
     "--science": "science",
     "python-science": "science",
@@ -97,6 +102,8 @@ def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureR
     text = (REPOSITORY / page).read_text()
     if page.startswith("examples/"):
         text = opening(text)
+    if page in CONTINUES:
+        text = (REPOSITORY / CONTINUES[page]).read_text() + text
     typed = "\n".join(line for step in steps(text) if isinstance(step, Commands) for line in step.lines)
     for word, fixture in FIXTURES.items():
         if word in typed:
@@ -115,7 +122,7 @@ def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureR
 
 
 def test_the_exceptions_are_pages() -> None:
-    assert {*CANNOT_RUN, *RUN_ELSEWHERE, *ONLY_IN_SOAK} <= set(PAGES)
+    assert {*CANNOT_RUN, *RUN_ELSEWHERE, *ONLY_IN_SOAK, *CONTINUES} <= set(PAGES)
     assert all((REPOSITORY / other).exists() for other in RUN_ELSEWHERE.values())
 
 
