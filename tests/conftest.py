@@ -10,6 +10,8 @@ import random
 import re
 import signal
 import sys
+import warnings
+import weakref
 from collections import Counter
 from collections.abc import Generator, Iterator
 from contextlib import suppress
@@ -24,7 +26,9 @@ from hypothesis.internal.conjecture import providers
 
 from noria._core import Engine
 from noria.client.dispatch import unread_errors
+from noria.client.files.delivery import writer
 from noria.client.maps import starting_globals
+from noria.client.resume.report import ReuseReport
 from noria.client.survey import is_own
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
@@ -207,11 +211,18 @@ def seeded_system_random(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def no_unread_errors_of_other_tests() -> Iterator[None]:
-    """A later garbage collection would report a test's unread errors in the middle of another."""
-    yield
-    for unread in list(unread_errors.PENDING):
-        unread.dismiss()
+def no_last_words_of_other_tests() -> Iterator[None]:
+    """What a test leaves open would speak in the middle of another, or when the session has ended."""
+    # Under the filter "error", only warnings that cannot raise are shown, such as a job's on a busy machine.
+    # A test that cares records them itself.
+    with warnings.catch_warnings(record=True):
+        yield
+        for unread in list(unread_errors.PENDING):
+            unread.dismiss()
+        writer._close_all()
+        for finaliser in list(weakref.finalize._registry):
+            if (call := finaliser.peek()) and getattr(call[1], "__func__", None) is ReuseReport.say:
+                call[1]()
 
 
 @pytest.fixture(autouse=True)

@@ -24,6 +24,7 @@ from tests.cli.enclave.diagnosing import diagnose
 from tests.cli.market_network import User
 from tests.cli.model.patient_command import PATIENT_NORIA
 from tests.client.logs.test_executors import count, endless
+from tests.client.plain_script import assert_says_little
 from tests.client.runtime import python_runtime
 from tests.market.processes import has_blocks
 from tests.node.networks import (
@@ -111,6 +112,10 @@ def test_a_running_calls_line_reaches_its_future_and_two_terminals_once(user, mo
     assert followed.endswith("] line 8999\n[call 1: count(9000)] last\n")
     assert len(set(followed.splitlines())) == followed.count("\n")
     assert capsys.readouterr().err == followed
+
+
+def test_a_plain_script_says_little(user, tmp_path):
+    assert_says_little("Executor()", tmp_path, user.environment)
 
 
 def test_a_light_client_runs_a_job(user, tmp_path):

@@ -49,7 +49,7 @@ from benchmarks.compute.market import network
 from benchmarks.report import publish
 from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
 from noria import LocalExecutor
-from noria.client.job.warnings import CallRetried
+from noria.market.requester.lifecycle.warnings import CallRetried
 from noria.work.runtimes import SCIENCE, RuntimeProblem, installed, pinned
 from noria.work.runtimes.download import download
 

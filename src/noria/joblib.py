@@ -16,13 +16,9 @@ The block takes the settings of `Executor`, or ``local=True`` and those of `Loca
 from __future__ import annotations
 
 import functools
-import sys
 import threading
-import traceback
-import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from itertools import takewhile
 from multiprocessing.pool import ThreadPool
 from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
@@ -42,6 +38,7 @@ from noria.native.bootstrap import chunks
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.opening import AnyExecutor, chosen_kind, ignored_options, open_executor
 from noria.primitives.errors import Error
+from noria.primitives.voice import warn
 from noria.work.capture.state.callers import in_this_context
 from noria.work.capture.versions import VersionPair
 from noria.work.results.notices import SandboxWarning
@@ -160,7 +157,7 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
             # joblib's other backends accept these settings here, so they cause a warning and no error.
             if ignored := [name for name in sorted(SETUP) if settings.get(name)]:
                 text = f"Parallel ignores {ignored[0]}: set it for the block, `{USAGE}`"
-                warnings.warn(text, SandboxWarning, stacklevel=1)
+                warn(text, SandboxWarning)
             raise joblib_parallel.FallbackToBackend(NoriaBackend(self._runner, parallel, self.nesting_level))
         return self.effective_n_jobs(n_jobs)
 
@@ -297,7 +294,7 @@ def _checked(kind: ExecutorKind, settings: dict[str, Any]) -> dict[str, Any]:
             raise InvalidSetting(f"the backend has no setting {name}, which {reason}")
         # `NativeExecutor` refuses the rest itself, but released programs may pass them to a local block.
         if kind is ExecutorKind.LOCAL_NATIVE and passed.pop(name):
-            warnings.warn(f"the backend ignores {name}, which {reason}", stacklevel=_level_of_caller())
+            warn(f"the backend ignores {name}, which {reason}", blames_caller=True)
     if kind is ExecutorKind.VERIFIED and settings.get("audit"):
         raise InvalidSetting("joblib cannot take back a result that an audit corrects later: remove audit")
     return passed
@@ -326,24 +323,16 @@ def _announcing(configure: Callable[..., int], name: str) -> Callable[..., int]:
     @functools.wraps(configure)
     def start(*positional: Any, **named: Any) -> int:
         if _BLOCKS.runners:
-            warnings.warn(
+            warn(
                 f"this code names joblib's backend {name!r}, so its tasks run on this machine although they "
                 "are inside Noria's block: pass it backend=None if it has such an option, or submit the "
                 "whole call to an executor",
                 BackendBypassed,
-                stacklevel=_level_of_caller(),
+                blames_caller=True,
             )
         return configure(*positional, **named)
 
     return start
-
-
-def _level_of_caller() -> int:
-    """Return the `stacklevel` with which the calling function's warning names the code that uses joblib."""
-    frames = traceback.walk_stack(sys._getframe(1))
-    modules = (str(frame.f_globals.get("__name__")) for frame, _ in frames)
-    inner = takewhile(lambda module: module == __name__ or module.startswith("joblib."), modules)
-    return len(list(inner)) + 1
 
 
 joblib_parallel.parallel_config.unregister = _closing(joblib_parallel.parallel_config.unregister)

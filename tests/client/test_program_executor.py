@@ -14,12 +14,12 @@ from noria import ProgramExecutor
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
 from noria.client.job.limit_warnings import LimitWarnings
 from noria.client.job.programs import ProgramTooLarge, ProgramUnknown, given_program
-from noria.client.job.warnings import CallRetried, NotCovered, UnitsWithoutWeight
 from noria.client.network_futures import NetworkFuture
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.wallet import Wallet
 from noria.market.messages import BLOB_BYTES_MAX, INLINE_BYTES_MAX
+from noria.market.requester.lifecycle.warnings import CallRetried, NotCovered, UnitsWithoutWeight
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.primitives.addresses import checksum_address
 from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
@@ -132,7 +132,7 @@ def test_it_warns_of_weight_only_before_the_fork(
 
 @pytest.mark.long
 @pytest.mark.usefixtures("uninformed")
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.CallRetried")
+@pytest.mark.filterwarnings("ignore::noria.CallRetried")
 def test_a_call_that_is_stopped_between_two_attempts_is_not_made_again(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,7 +21,7 @@ def native(script: str) -> str:
 
 
 @pytest.mark.soak
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.CallRetried")
+@pytest.mark.filterwarnings("ignore::noria.CallRetried")
 @pytest.mark.parametrize("script", SCRIPTS, ids=["scikit-learn", "pandas", "SciPy", "Dask"])
 def test_a_script_prints_its_native_result(
     script: str,

@@ -13,7 +13,7 @@ from noria.bindings.market.values import JobState
 from noria.market.messages import RECALLED, Failure, NativeOffer, QueueState, Read, ReadChunks, Shape
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
 from noria.native.client.job.runner import NativeJob
@@ -318,11 +318,7 @@ async def native_job(
         {miner.address: miner.machine for miner in miners},
         journal=journal,
         spool_folder=spool,
-        notices=JobNotices(
-            machine=warn,
-            waiting=lambda message: warn(message),
-            budget=lambda message: warn(message),
-        ),
+        warn=lambda message, kind: None if kind is NetworkTrouble else warn(message),
         queue_seconds=queue,
     )
     running = asyncio.create_task(job.run())

@@ -9,6 +9,7 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import Pool
+from noria.primitives.voice import Once
 from noria.work.results import gaps
 from tests.client.runtime import python_runtime
 
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 def messages(pool, function, caplog):
-    gaps._tell_of_repeats.cache_clear()
+    gaps._ONCE = Once()
     caplog.clear()
     pool.map(function, range(4), chunksize=2)
     return caplog.text.count("a second run of this program repeats them")
@@ -47,7 +48,7 @@ def test_only_unseeded_draws_are_reported(caplog):
     [(random.random, None, 1), (random.random, 1, 0), (lambda: random.Random(1).random(), None, 0)],
 )
 def test_joblib_says_it_too(caplog, task, seed, count):
-    gaps._tell_of_repeats.cache_clear()
+    gaps._ONCE = Once()
     with joblib.parallel_config(backend="noria", local=True, runtime=python_runtime(), seed=seed):
         joblib.Parallel()([joblib.delayed(task)()])
     assert caplog.text.count("a second run of this program repeats them") == count

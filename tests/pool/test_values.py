@@ -11,6 +11,7 @@ import pytest
 
 from noria import LocalExecutor, Pool, Remote, SandboxWarning
 from noria.client import trust
+from noria.primitives.voice import Once
 from noria.work.capture.pickling_hooks import guest_text
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
@@ -23,7 +24,7 @@ from tests.pool.constructors import NATIVE, constructor
 pytestmark = [
     pytest.mark.slow,
     # The first fuel limit of the tests' network is too low for a call that compiles the code for pickles.
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.CallRetried"),
+    pytest.mark.filterwarnings("ignore::noria.CallRetried"),
 ]
 
 
@@ -198,7 +199,7 @@ def test_only_cycles_and_hooks_need_trust(create):
 def test_a_local_pool_says_once_that_a_network_would_not_unpickle(is_native, caplog):
     if is_native:
         require_jail()
-    trust._tell_of_networks.cache_clear()
+    trust._ONCE = Once()
     with Pool(1, local=True, native=is_native, trust_results=True) as pool:
         pool.apply(ring, (0,))
     with Pool(1, local=True, native=is_native) as pool:

@@ -20,13 +20,14 @@ from typing import Final
 import msgspec
 
 from noria.client.files.delivery.backups import Backups, chunks_of
-from noria.client.files.output import Content, say, version_of
+from noria.client.files.output import Content, version_of
 from noria.client.files.places import versions_in, with_folders
 from noria.client.files.turns import Turn
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.hashes import blake3
 from noria.primitives.system.storage import sync_descriptor
+from noria.primitives.voice import Once, tell
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.files.source import FolderSource
@@ -78,7 +79,7 @@ class LineEdits:
         """By line: the files that still hold its edit."""
         self._removals: defaultdict[str, set[str]] = defaultdict(set)
         """By line: those of its edited files that it has removed."""
-        self._has_told_of_return = False
+        self._once = Once()
         self.removed: dict[str, str] = {}
         for first, edits in reversed(_read(path).items()):
             versions, held = _rewound(present, edits)
@@ -123,9 +124,8 @@ class LineEdits:
         lost = self._edited[line] - self._held[line]
         removals = self._removals[line]
         if lost and lost <= removals and self._edited[line] - removals:
-            if not self._has_told_of_return:
-                self._has_told_of_return = True
-                say(BACK.format(min(lost)))
+            if self._once.claim(BACK):
+                tell(BACK.format(min(lost)))
             return False
         return bool(lost)
 

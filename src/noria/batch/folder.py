@@ -40,6 +40,7 @@ from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.types import Hash32
+from noria.primitives.voice import Once
 from noria.work.capture.scripts import Script, ScriptFunction
 from noria.work.capture.versions import NATIVE_SCRIPTS, VersionReport
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
@@ -134,8 +135,7 @@ class UnitFolder:
         self._lookups: Lookups | None = None
         self._script = script
         self._home = ""
-        self._has_discarded = False
-        self._told: set[object] = set()
+        self._told = Once()
         self._output_dir: OutputFolder | None = None
         self._output = ""
         if not names and not writes and (output_dir is None or not (script or native_bytes)):
@@ -268,8 +268,7 @@ class UnitFolder:
         if self._output_dir is not None:
             with _disk_errors(self._output_dir.path):
                 self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)
-        elif files and not self._has_discarded:
-            self._has_discarded = True
+        elif files and self._told.claim("discarded"):
             line = f"written files such as {min(files)!r} are discarded: keep them with --output-dir FOLDER"
             if needed := places_for(files):
                 line += f", or under their own paths with {writes_option(needed, self.places)}"

@@ -13,6 +13,7 @@ from noria.client.files.unit_files import UnitFiles
 from noria.client.survey import survey
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.text import one_line
+from noria.primitives.voice import Once
 from noria.work.capture.scripts import Script
 from noria.work.files.source import FolderSource
 from noria.work.preludes.gaps import may_look_for_files
@@ -40,7 +41,7 @@ class ScriptLookups:
         self._source = source
         self._review = lookups.review_of(name, name, source, UNCHANGED)
         self._calls = 0
-        self._warned: set[type[Warning]] = set()
+        self._warned = Once()
         texts = [text for _, text in script.sources.values()]
         self.may_look = may_look_for_files(texts)
         body = [each for text in texts for each in parse_quietly(text).body if not _is_main_block(each)]
@@ -68,8 +69,7 @@ class ScriptLookups:
             self._warn(category, f"{self._name} {text}")
 
     def _warn(self, category: type[Warning], text: str) -> None:
-        if category not in self._warned:
-            self._warned.add(category)
+        if self._warned.claim(category):
             self._reporter.warn(one_line(text))
 
 

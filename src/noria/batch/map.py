@@ -31,6 +31,7 @@ from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
 from noria.primitives.types import FUEL_MAX
+from noria.primitives.voice import Once
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.scripts import ScriptFunction, read_script
 from noria.work.capture.versions import VersionPair
@@ -344,7 +345,7 @@ class LineMap:
         self.in_flight: dict[Future[CallResult], tuple[int, int]] = {}
         self.bytes_in_flight = 0
         self._former_units = Repeats()
-        self._warnings: set[str] = set()
+        self._warnings = Once()
         self._recorded: set[int] = set()
         """The lines that run only for their files."""
 
@@ -456,8 +457,7 @@ class LineMap:
         return found
 
     def _warn(self, message: str) -> None:
-        if message not in self._warnings:
-            self._warnings.add(message)
+        if self._warnings.claim(message):
             self._reporter.warn(message)
 
     def collect_all(self) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import warnings
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final, Protocol
+
+from noria.primitives.voice import warn
 
 REFRESH_SECONDS: Final = 0.1
 
@@ -57,7 +58,7 @@ class _QuietReporter:
         pass
 
     def warn(self, text: str) -> None:
-        warnings.warn(text, stacklevel=2)
+        warn(text)
 
     def progress(
         self, title: str, total: int | None = None, *, is_streaming: bool = False

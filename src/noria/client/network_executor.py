@@ -32,7 +32,6 @@ from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.workers import BudgetFirst, worker_count
 from noria.client.files.executor_files import AnyPath
 from noria.client.files.outside import OutsideNames
-from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.logs.standard_output import STDOUT, Logs
 from noria.client.maps.call_kinds import kind_of
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
@@ -42,6 +41,7 @@ from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
+from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.concurrency.collector import collector_paused

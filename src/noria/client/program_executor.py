@@ -13,7 +13,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterable, Iterator
 from functools import partial
 from types import TracebackType
@@ -35,17 +34,18 @@ from noria.client.job.corrections import Origin
 from noria.client.job.programs import Program, given_program
 from noria.client.job.settings import JobOptions, amount_of, settings_of
 from noria.client.job.verified import FUEL_LIMIT_LONG, WINDOW, VerifiedJob
-from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.maps.mapping import check_arguments
 from noria.client.network_futures import NetworkFuture
 from noria.client.progress import console_for
 from noria.client.random_streams import RandomStreams
 from noria.market.messages import BLOB_BYTES_MAX
+from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
 from noria.market.requester.status import JobView
 from noria.market.requester.units import make_part
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system.limits import total_cores
 from noria.primitives.types import Address
+from noria.primitives.voice import warn
 from noria.work.files.source import FolderSource
 from noria.work.folders import compiled_folder
 from noria.work.preludes.patch_code import warn_if_unpatched
@@ -131,11 +131,11 @@ class ProgramExecutor:
             if developer is not None:
                 self._job_thread.royalty()
             if not (self._job_thread.program.is_pinned or self._job_thread.has_wages):
-                warnings.warn(
+                warn(
                     f"the chain does not pin program {given.name}: its units are paid but earn no weight, "
                     "so fewer miners may accept them",
                     UnitsWithoutWeight,
-                    stacklevel=2,
+                    blames_caller=True,
                 )
         except BaseException:
             self.shutdown()

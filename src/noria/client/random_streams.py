@@ -12,7 +12,6 @@ import re
 import secrets
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -20,6 +19,7 @@ from typing import Any, Final
 
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import Once, warn
 from noria.work.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS
 
@@ -102,7 +102,7 @@ class RandomStreams:
             # The workers of a process pool start with equal counts.
             self._seed = multiprocessing.current_process().name.encode()
         self._states = Repeats()
-        self._has_warned = False
+        self._once = Once()
         self.checks_objects = True
         """Whether to look for generators inside returned objects."""
 
@@ -150,14 +150,14 @@ class RandomStreams:
 
     def check_generators(self, function: str, states: Iterable[bytes]) -> None:
         """Warn once if a call carries a generator in a state that an earlier call has carried."""
-        if not self._has_warned and any(self._states.number(state) for state in states):
-            self._has_warned = True
-            warnings.warn(
+        if RepeatedRandomNumbers in self._once:
+            return
+        if any(self._states.number(state) for state in states) and self._once.claim(RepeatedRandomNumbers):
+            warn(
                 f"several calls of {function} get a copy of the same random generator, so they draw the same "
                 "numbers. Create it inside the function, such as with default_rng() or random.Random(), or "
                 "pass each call its own, such as from rng.spawn(n)",
                 RepeatedRandomNumbers,
-                stacklevel=1,
             )
 
 

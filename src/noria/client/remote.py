@@ -9,17 +9,16 @@ import pickle
 import re
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn
 
-from noria.client.files.output import say
 from noria.client.files.unit_files import UnitFiles
 from noria.client.logs.repeats import SANDBOX_WARNING
 from noria.client.remote_parts import LentParts
 from noria.primitives.errors import Error
+from noria.primitives.voice import Once, show, tell, warn
 from noria.work import restore_guest
 from noria.work.capture.pickled import Pickle, Pickled
 from noria.work.capture.recipes import guest_function, sent_from
@@ -59,13 +58,12 @@ class RemoteType(type):
 
     opened_classes: ClassVar[tuple[type, ...]] = ()
     """Such classes, once a call has returned an instance."""
-    _has_said: ClassVar[bool] = False
+    _once: ClassVar[Once] = Once()
 
     def __instancecheck__(cls, value: object) -> bool:
         """Return the ordinary answer."""
-        if isinstance(value, RemoteType.opened_classes) and not RemoteType._has_said:
-            RemoteType._has_said = True
-            say(NOT_REMOTE)
+        if isinstance(value, RemoteType.opened_classes) and RemoteType._once.claim():
+            tell(NOT_REMOTE)
         return super().__instancecheck__(value)
 
 
@@ -219,11 +217,10 @@ class Remote(Pickled, metaclass=RemoteType):
             ):
                 if changed:
                     # It may be only a cache, so the answer stands.
-                    warnings.warn(
+                    warn(
                         f"{label} of {self!r} changes {printable(str(changed[0])[:100])}, which your "
                         "script and later uses may not see: keep that state in the object, or use load()",
                         SandboxWarning,
-                        stacklevel=1,
                     )
                 with suppress(TypeError, ValueError, OverflowError):
                     for file, (content, position) in zip(files, contents, strict=True):
@@ -256,7 +253,8 @@ class Remote(Pickled, metaclass=RemoteType):
 
 def print_as_own(log: str, warning_form: re.Pattern[str]) -> None:
     """Print a method's log as the object itself would: warnings on standard error, the rest as output."""
-    print("".join(warning_form.findall(log)), end="", file=sys.stderr)
+    for warning in warning_form.findall(log):
+        show(warning.removesuffix("\n"))
     print(warning_form.sub("", log), end="")
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import ast
 import inspect
-import warnings
 from collections import ChainMap
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache, partial
@@ -21,6 +20,7 @@ from typing import Any, Final, TypeGuard
 
 from noria.client.survey import attributes, closure, is_own, slots
 from noria.primitives.syntax import parse_quietly
+from noria.primitives.voice import warn
 from noria.work.capture.analysis.edits import SET_MAKERS, ordered_expressions
 from noria.work.capture.analysis.warnings import callee, name_of
 from noria.work.capture.source import SourceMissing, function_source
@@ -64,11 +64,10 @@ def _check(name: str, fn: Callable[..., Any], args: Sequence[Any], kwargs: Mappi
     tasks = [(fn, args, kwargs), *filter(_is_task, values)]
     places = (search.call(task[0], list(task[1]), dict(task[2]), DEPTH_MAX) for task in tasks)
     if place := next(filter(None, places), ""):
-        warnings.warn(
+        warn(
             f"a set of strings in the arguments of {name} has another order in the call than in this "
             f"process, and the result may depend on it: use sorted(...), or pass a list [used by {place}]",
             SandboxWarning,
-            stacklevel=1,
         )
     elif len(_harmless) < CHECKED_MAX:
         _harmless.add(key)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-import logging
-from functools import cache
 from typing import Any, Final
 
 from noria.client.remote import Remote
+from noria.primitives.voice import LOGGER, Once
 
-LOGGER: Final = logging.getLogger("noria.jobs")
+NETWORKS_DIFFER: Final = (
+    "This local pool unpickles an object that a call has returned. On a network it would stay closed in "
+    "a Remote, because unpickling lets the miners run code on your machine. To get the same in both "
+    "places, give Pool trust_results=False, or True if you trust the miners."
+)
+_ONCE: Final = Once()
 
 
 class LocalTrust:
@@ -27,16 +31,7 @@ def checked_trust(option: object) -> Trust:
 
 def load_trusted(remote: Remote, trusts: Trust) -> Any:
     """Unpickle a returned object."""
-    if isinstance(trusts, LocalTrust):
-        _tell_of_networks()
+    if isinstance(trusts, LocalTrust) and _ONCE.claim():
+        # This is no warning: the results are right, and a filter must not turn them into errors.
+        LOGGER.warning(NETWORKS_DIFFER)
     return remote.load()
-
-
-@cache
-def _tell_of_networks() -> None:
-    # This is only printed: the results are right, and a filter must not turn them into errors.
-    LOGGER.warning(
-        "This local pool unpickles an object that a call has returned. On a network it would stay closed in "
-        "a Remote, because unpickling lets the miners run code on your machine. To get the same in both "
-        "places, give Pool trust_results=False, or True if you trust the miners."
-    )

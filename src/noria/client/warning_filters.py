@@ -5,8 +5,6 @@ The filters are not sent, because a test runner or ``-W error`` would then chang
 
 from __future__ import annotations
 
-import functools
-import logging
 import re
 import sys
 import warnings
@@ -14,9 +12,11 @@ from itertools import islice
 from typing import Any, Final
 
 from noria.primitives.text import mask_unprintable
+from noria.primitives.voice import LOGGER, Once, warn
 from noria.work.capture.origins import SCIENCE_RUNTIME
 
-LOGGER: Final = logging.getLogger("noria.jobs")
+_LOGGED: Final = Once(4096)
+"""The messages quote the logs of miners, so their number needs a limit."""
 WARNINGS_MAX: Final = 20
 """The number of warnings that are read from one log."""
 _WARNING: Final = re.compile(rb"^[^:\n]{1,300}:\d{1,9}: (\w{1,60}): ([^\n]{0,300})", re.MULTILINE)
@@ -48,7 +48,7 @@ class CallersFilters:
         is_strict = any(action == "error" for action, *_ in warnings.filters)
         self._filters: list[Any] = list(warnings.filters) if is_strict else []
         if runtime == SCIENCE_RUNTIME and any(self._raises(RuntimeWarning, text) for text in _FLOATING_POINT):
-            _tell(
+            _warn_or_log(
                 "the filter 'error' for RuntimeWarning, like np.errstate, has no effect on floating-point"
                 " arithmetic in the sandbox, which returns inf or nan silently: test the values with"
                 " np.isfinite"
@@ -60,7 +60,7 @@ class CallersFilters:
             name = found[1].decode()
             text = mask_unprintable(found[2].decode(errors="replace"))
             if self._raises(self._category(name), text):
-                _tell(
+                _warn_or_log(
                     f"{function} went on after {name}: {text}; this process's filter 'error' has no effect in"
                     " a call, so set it inside the function"
                 )
@@ -83,14 +83,10 @@ class CallersFilters:
         return False
 
 
-def _tell(message: str) -> None:
+def _warn_or_log(message: str) -> None:
     try:
-        warnings.warn(message, FilterNotApplied, stacklevel=1)
+        warn(message, FilterNotApplied)
     except FilterNotApplied:
         # The same filter must not cost the user a result that may be right.
-        _log_once(message)
-
-
-@functools.lru_cache(maxsize=256)
-def _log_once(message: str) -> None:
-    LOGGER.warning("%s", message)
+        if _LOGGED.claim(message):
+            LOGGER.warning("%s", message)

@@ -8,7 +8,6 @@ Such an object therefore arrives as a `Remote`, a subclass of `Pickled` that hol
 from __future__ import annotations
 
 import sys
-import warnings
 from argparse import Namespace
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from functools import lru_cache, partial
@@ -19,6 +18,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.contents import digest_of_value
 from noria.client.maps.item_search import definition_of
 from noria.client.survey import FUNCTIONS_MAX, CodeCheck, attributes, is_own, slots, survey
+from noria.primitives.voice import Once, warn
 from noria.work.capture.analysis.bytecode import scan
 from noria.work.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS
@@ -66,12 +66,11 @@ class ForkedVariables:
                 before = self._checksums.get(module.get("__name__", ""), {})
                 if name in module and _has_changed(before.get(name, {}), module[name], found.names):
                     before[name] = {}
-                    warnings.warn(
+                    warn(
                         f"the variable {name} that {owner.__qualname__} reads has changed since the pool was "
                         "created. The calls see its new value, and a process pool's workers would not: "
                         "set it before you create the pool, or pass it as an argument",
                         SandboxWarning,
-                        stacklevel=1,
                     )
 
 
@@ -79,20 +78,19 @@ class RemoteResultCheck:
     """Warns once if a pool's results hold a `Remote`, which a library will not take for the real object."""
 
     def __init__(self) -> None:
-        self._has_warned = False
+        self._once = Once()
 
     def check(self, function: str, values: list[Any]) -> None:
         """Look at the values of some calls."""
-        if self._has_warned or SCALARS.issuperset(map(type, values)):
+        if Pickled in self._once or SCALARS.issuperset(map(type, values)):
             return
-        if any(issubclass(type(one), Pickled) for one in survey(None, [values]).values):
-            self._has_warned = True
-            warnings.warn(
+        is_closed = any(issubclass(type(one), Pickled) for one in survey(None, [values]).values)
+        if is_closed and self._once.claim(Pickled):
+            warn(
                 f"{function} has returned an object that stays closed in a Remote, which cannot change and "
                 "is no instance of its class. If the miners may run code on this machine, pass "
                 "trust_results=True to get the object itself",
                 SandboxWarning,
-                stacklevel=1,
             )
 
 

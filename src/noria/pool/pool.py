@@ -16,7 +16,6 @@ import multiprocessing.pool
 import operator
 import os
 import threading
-import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -39,6 +38,7 @@ from noria.pool.feeding import MapFeeder, outcome_of
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
 from noria.primitives.concurrency.interpreter_exit import interruptible
+from noria.primitives.voice import warn
 from noria.work.capture.state.callers import in_this_context
 
 if TYPE_CHECKING:
@@ -366,7 +366,7 @@ class Pool(multiprocessing.pool.Pool):
     def __del__(self) -> None:
         if self._state == RUN:
             self.close()
-            warnings.warn("unclosed running multiprocessing pool of Noria", ResourceWarning, stacklevel=1)
+            warn("unclosed running multiprocessing pool of Noria", ResourceWarning)
 
     def __repr__(self) -> str:
         return f"<noria.Pool state={self._state} executor={type(self.executor).__name__}>"

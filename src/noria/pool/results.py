@@ -6,7 +6,6 @@ import builtins
 import multiprocessing
 import multiprocessing.pool
 import threading
-import warnings
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError
@@ -16,6 +15,7 @@ from typing import Any, Final, Self, TypeVar
 
 from noria.client.maps.chunks import Chunk
 from noria.pool.threads import SerialThread, report_exception
+from noria.primitives.voice import warn
 from noria.work.results.decode import RemoteError, RemoteTraceback
 from noria.work.results.notices import SandboxWarning
 
@@ -137,8 +137,7 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         # A program that collects its values in callbacks would then miss some without a word.
         if self._is_error_unseen:
             text = f"a call of {self._name} failed, and neither get() nor an error_callback has seen that"
-            with suppress(Warning):
-                warnings.warn(f"{text}: {self._error!r:.300}", SandboxWarning, stacklevel=1)
+            warn(f"{text}: {self._error!r:.300}", SandboxWarning, may_raise=False)
 
 
 class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ignore[type-arg]

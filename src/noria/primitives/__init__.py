@@ -9,7 +9,7 @@ This is the lowest layer, which imports no other package of Noria. Each module c
 - Retries and untrusted input: `backoff`, `json_limits` and `seals`.
 - Other machines: `releases` says how old their Noria may be.
 - Inside a user's script: `syntax` parses source without warnings, and `global_generators` imports modules
-  without changing the script's random numbers.
+  without changing the script's random numbers. `voice` gives the user notes and warnings.
 
 The subpackages:
 

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import copy
 import sys
-import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -26,6 +25,7 @@ from typing import Any, Final, TypeVar
 
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
+from noria.primitives.voice import warn
 from noria.work.capture import archive
 from noria.work.capture.analysis.edits import PASSES_POSITIONS
 from noria.work.capture.analysis.positions import SOURCES
@@ -588,7 +588,7 @@ def _or_afresh(guest: GuestModules, with_state: Callable[[], T], afresh: Callabl
     text = (
         f"a call imports {', '.join(sorted(guest.own))} afresh, without what this process has changed there"
     )
-    warnings.warn(f"{text}, because {cause}", SandboxWarning, stacklevel=1)
+    warn(f"{text}, because {cause}", SandboxWarning)
     return made
 
 
@@ -695,15 +695,14 @@ def _walk_until_stable(
         next_hints = graph.next_hints()
         if next_hints is None:
             for module, needed_by in graph.skipped_imports:
-                warnings.warn(
+                warn(
                     f"{module} is not sent because it is imported inside `try`, so the call may run the "
                     "`except` branch and give a different result; import it outside `try` to require it, "
                     f"or use only the fallback [needed by {needed_by}]",
                     ImportNotSent,
-                    stacklevel=1,
                 )
             for notice in graph.notices:
-                warnings.warn(notice, SandboxWarning, stacklevel=1)
+                warn(notice, SandboxWarning)
             return graph, data
         # No further walk can share the parts that `__getstate__` or `__reduce__` makes anew each time.
         if graph.seen.again and met.keys().isdisjoint(graph.seen.again):

@@ -9,11 +9,11 @@ import datetime
 import importlib
 import os
 import re
-import warnings
 import zoneinfo
 from contextlib import suppress
 from typing import Any, Final
 
+from noria.primitives.voice import warn
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.science_guest.libraries import expect, package_of
 from noria.work.science_patches.parts import PartNotSent
@@ -76,10 +76,9 @@ def moment_at(offset: Any, /, **fields: Any) -> datetime.datetime:
     if same := _with_offset(moment, offset):
         return same
     fixed = moment.replace(tzinfo=datetime.timezone(offset))
-    warnings.warn(
+    warn(
         "a time arrives with a fixed offset instead of its zone, because this machine has other rules for it",
         PartNotSent,
-        stacklevel=1,
     )
     return fixed
 

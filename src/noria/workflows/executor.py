@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import sys
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -21,6 +20,7 @@ from noria.native.client.future import NativeFuture
 from noria.native.client.job.installations import lines_to
 from noria.native.jail.worker import LOST
 from noria.primitives.errors import Error
+from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.activated import activated_with, pin_file_of
 from noria.workflows.calls import CallPlanner, JobCall, members_of
@@ -98,7 +98,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
         self._is_cancelled = False
-        self._warned: set[str] = set()
+        self._warned = Once()
         self._guessed = set(self._planner.sources.unchanged())
 
     def run_job(self, job: Any) -> None:
@@ -202,8 +202,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         pythons = ["python"] if NO_MODULE in hints and all(job.is_shell for job in members) else []
         if error is not None and self._repeat_activated(info, call, lacked_programs(error) or pythons):
             return
-        with suppress(OSError):
-            sys.stderr.writelines(f"{line}\n" for line in lines if line and not line.startswith(LOST))
+        if shown := [line for line in lines if line and not line.startswith(LOST)]:
+            show("\n".join(shown))
         if error is not None:
             ends += hints
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
@@ -229,8 +229,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self.logger.warning(f"noria: {GUESSED.format(rule=rule, names=names)}")
 
     def _warn_once(self, topic: str, message: str) -> None:
-        if topic not in self._warned:
-            self._warned.add(topic)
+        if self._warned.claim(topic):
             self.logger.warning(f"noria: {message}")
 
     def _fail(self, info: SubmittedJobInfo, message: str) -> None:

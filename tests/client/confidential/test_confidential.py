@@ -19,12 +19,12 @@ from noria import LocalExecutor, NoEnclave, Remote
 from noria.bindings.market.views import read_job
 from noria.client.errors import OutOfFuel, OutputLimitReached
 from noria.client.job import verified
-from noria.client.job.warnings import SimulatedEnclaves
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt
 from noria.market.messages import KEY_MISSING, Attest, Collect, Hello, Order, Ordered, Put, Refused
 from noria.market.requester.confidential.key_custody import DELIVERIES_MAX
 from noria.market.requester.confidential.sealed_units import seal_input
 from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
+from noria.market.requester.lifecycle.warnings import SimulatedEnclaves
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.network.errors import RequestTimeout
@@ -48,9 +48,9 @@ from tests.science.units import load
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(1200),  # The first enclave on a machine compiles Python.
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.SimulatedEnclaves"),
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.JobWaits"),
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble"),
+    pytest.mark.filterwarnings("ignore::noria.SimulatedEnclaves"),
+    pytest.mark.filterwarnings("ignore::noria.JobWaits"),
+    pytest.mark.filterwarnings("ignore::noria.NetworkTrouble"),
 ]
 EXAMPLE = Path(__file__).parents[3] / "examples" / "confidential"
 NOTICE = "simulated: nothing is secret here"

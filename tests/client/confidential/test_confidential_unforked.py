@@ -10,9 +10,9 @@ from tests.contracts.network import address
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(1200),  # The first enclave on a machine compiles Python.
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.SimulatedEnclaves"),
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.JobWaits"),
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble"),
+    pytest.mark.filterwarnings("ignore::noria.SimulatedEnclaves"),
+    pytest.mark.filterwarnings("ignore::noria.JobWaits"),
+    pytest.mark.filterwarnings("ignore::noria.NetworkTrouble"),
 ]
 
 

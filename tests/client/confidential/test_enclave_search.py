@@ -9,10 +9,10 @@ import pytest
 from noria import EnclaveRule, NoEnclave
 from noria.attestation.identities import SIMULATED_CODE
 from noria.attestation.simulator import SimulatedMachine
-from noria.client.job.warnings import NetworkTrouble
 from noria.market.enclaves.verifier import EnclaveVerifier
 from noria.market.messages import AskEnclave, Attest, EnclaveOffer
 from noria.market.requester.confidential import enclave_search
+from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.network.errors import RequestRefused
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.work.runtimes import SCIENCE, pinned
@@ -24,7 +24,7 @@ from tests.enclave.enclaves import until
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.SimulatedEnclaves"),
+    pytest.mark.filterwarnings("ignore::noria.SimulatedEnclaves"),
 ]
 DAY = 86_400
 

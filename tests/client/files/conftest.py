@@ -1,13 +1,11 @@
 """A project folder with some data, as the current folder, and a local executor of each tier."""
 
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from noria import LocalExecutor, NativeExecutor
-from noria.client.files.delivery import writer
 from tests.native.jails import require_jail
 
 
@@ -20,13 +18,11 @@ def tier(request):
 
 
 @pytest.fixture(autouse=True)
-def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     folder = tmp_path / "project"
     (folder / "data" / "empty").mkdir(parents=True)
     (folder / "data" / "a.txt").write_text("one")
     (folder / "data" / "b é.txt").write_text("two")
     (tmp_path / "outside.txt").write_text("outside")
     monkeypatch.chdir(folder)
-    yield folder
-    # A writer that a test has left open would print its summary at the end of the session.
-    writer._close_all()
+    return folder

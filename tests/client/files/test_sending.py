@@ -106,14 +106,34 @@ def test_the_search_ends_in_a_cycle():
     assert paths_in([(cycle,)]) == [A]
 
 
-def test_new_paths_and_hidden_files_are_listed_once(capsys):
+def test_only_the_log_lists_named_paths_and_hidden_files_are_named_once(capsys, caplog):
+    caplog.set_level("INFO", "noria.jobs")
     Path("data/.env").write_text("secret")
     files = ExecutorFiles(["data"])
     assert [content(files.call("f")[2].source) for _ in range(2)] == [DATA, DATA]
+    assert caplog.messages == ["the calls get 'data' (2 files, 6 bytes)"]
+    assert capsys.readouterr().err.splitlines() == ["noria: hidden files stay here: 'data/.env'"]
+
+
+def test_many_folders_get_one_line_and_one_for_each_new_hidden_name(capsys):
+    files = ExecutorFiles()
+    for folder, hidden in (("a", ".DS_Store"), ("b", ".DS_Store"), ("c", ".env")):
+        Path(folder).mkdir()
+        Path(folder, "seen").write_text("one")
+        Path(folder, hidden).write_text("2")
+        files.call("f", (Path(folder),))
     assert capsys.readouterr().err.splitlines() == [
-        "noria: the calls get 'data' (2 files, 6 bytes)",
-        "noria: hidden files stay here: 'data/.env'",
+        "noria: the calls get each Path in their arguments, such as 'a' (1 file, 3 bytes)",
+        "noria: hidden files stay here: 'a/.DS_Store'",
+        "noria: hidden files stay here: 'c/.env'",
     ]
+
+
+def test_missing_folders_share_one_line(capsys):
+    ExecutorFiles(writes=["plots", "logs", "tables"])
+    [line] = capsys.readouterr().err.splitlines()
+    assert line.startswith("noria: 'logs' does not exist, so the calls get it as a folder")
+    assert line.endswith("The same holds for 'plots', 'tables'")
 
 
 @pytest.mark.parametrize(
@@ -330,14 +350,15 @@ def test_a_namesake_in_another_folder_replaces_no_file(tmp_path, monkeypatch):
     assert content(unit.source) == DATA | {".noria/outer-folder/data/a.txt": b"other"}
 
 
-def test_a_namesake_in_another_folder_is_listed(tmp_path, monkeypatch, capsys):
+def test_a_namesake_in_another_folder_is_listed(tmp_path, monkeypatch, caplog):
+    caplog.set_level("INFO", "noria.jobs")
     files = ExecutorFiles()
     for folder, size in (("one", 3), ("three", 5)):
         (tmp_path / folder).mkdir()
         monkeypatch.chdir(tmp_path / folder)
         Path("a.txt").write_text(folder)
         files.call("f", (Path("a.txt"),))
-        assert f"'a.txt' (1 file, {size} bytes)" in capsys.readouterr().err
+        assert f"'a.txt' (1 file, {size} bytes)" in caplog.messages[-1]
 
 
 def test_files_may_begin_with_the_home_folder_or_a_link_to_the_current_one(project, tmp_path, monkeypatch):

@@ -181,7 +181,7 @@ def test_a_block_is_one_job(miners: World) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.BudgetRunsOut")
+@pytest.mark.filterwarnings("ignore::noria.BudgetRunsOut")
 def test_the_budget_covers_all_calls_of_the_block(miners: World) -> None:
     budget = 4 * UNIT_FUEL_MAX * PRICE
     results: list[Any] = []
@@ -192,7 +192,7 @@ def test_the_budget_covers_all_calls_of_the_block(miners: World) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.CallRetried")
+@pytest.mark.filterwarnings("ignore::noria.CallRetried")
 @pytest.mark.parametrize("fuel_limit", [None, FUEL_MAX])
 def test_a_long_task_after_short_ones_gets_its_fuel(miners: World, fuel_limit: int | None) -> None:
     with on_miners(fuel_limit=fuel_limit) as config:

@@ -13,9 +13,9 @@ from noria import Pool
 from noria.batch.results import FileResults
 from noria.client.job.exit import _finish_all
 from noria.client.job.settings import settings_of
-from noria.client.job.warnings import MachineTrouble, NotCovered, ResultsCorrected
 from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.market.requester.errors import BudgetSpent, JobError, UnitRefused
+from noria.market.requester.lifecycle.warnings import MachineTrouble, NotCovered, ResultsCorrected
 from noria.market.requester.scheduling.reservations import UnreservedFunds
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
@@ -35,7 +35,7 @@ from tests.market.requester.fakes import Behaviour, key_of
 from tests.work.modules import ECHO
 
 LIAR = checksum_address(key_of(0).address)
-pytestmark = pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NotCovered")
+pytestmark = pytest.mark.filterwarnings("ignore::noria.NotCovered")
 
 
 @pytest.fixture

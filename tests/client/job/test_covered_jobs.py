@@ -4,8 +4,8 @@ import warnings
 
 import pytest
 
-from noria.client.job.warnings import BudgetExceedsCover, NotCovered
 from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.market.requester.lifecycle.warnings import BudgetExceedsCover, NotCovered
 from noria.primitives.types import NOR
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour

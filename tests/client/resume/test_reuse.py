@@ -379,7 +379,7 @@ def test_a_damaged_record_runs_again(damage, capsys):
 
 def test_a_result_waits_for_room_on_the_disk_for_a_limited_time(monkeypatch):
     is_full = threading.Event()
-    monkeypatch.setattr("noria.client.resume.tables.warn_of_job", lambda *_: is_full.set())
+    monkeypatch.setattr("noria.client.resume.tables.warn", lambda *_, **__: is_full.set())
     monkeypatch.setattr("noria.client.resume.tables.RETRY_SECONDS", 0.01)
     with sandbox() as executor, closing(open_folder("run")) as folder:
         folder.database.query("pragma max_page_count = 1")

@@ -16,7 +16,7 @@ from tests.client.network_world import world
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import Behaviour
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NotCovered")]
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.NotCovered")]
 
 executor = partial(network_world.executor, resume="run")
 

@@ -17,7 +17,7 @@ from noria.primitives.types import NOR
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour, key_of
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NotCovered")]
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.NotCovered")]
 
 OPTIONS = {"replicas": 1, "sample": 0}
 

@@ -11,11 +11,11 @@ import pytest
 from noria import LocalExecutor
 from noria.client.calls import PreparedFunction
 from noria.client.job import thread
-from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
 from noria.market.messages import encode_message
 from noria.market.requester.errors import NoMachine
+from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.functions import CannotTravel, capture
 from noria.work.preludes.patch_code import packed_modules
@@ -239,7 +239,7 @@ def test_the_first_need_installs_the_runtime_before_any_payment(plain, monkeypat
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble")
+@pytest.mark.filterwarnings("ignore::noria.NetworkTrouble")
 def test_calls_fail_if_all_miners_lack_the_runtime(plain):
     for miner in plain.miners:
         miner.behaviour.pinned = False
@@ -248,7 +248,7 @@ def test_calls_fail_if_all_miners_lack_the_runtime(plain):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble")
+@pytest.mark.filterwarnings("ignore::noria.NetworkTrouble")
 def test_other_miners_take_over(plain):
     plain.miners[0].behaviour.pinned = False
     with executor() as made:

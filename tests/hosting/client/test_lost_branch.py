@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.soak,
     pytest.mark.timeout(1500),
-    pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble"),
+    pytest.mark.filterwarnings("ignore::noria.NetworkTrouble"),
 ]
 SECONDS = 400
 REQUESTER = PrivateKey(dev_accounts()[1].private_key)

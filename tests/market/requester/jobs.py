@@ -12,7 +12,13 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import (
+    BudgetExceedsCover,
+    JobWaits,
+    MachineTrouble,
+    NetworkTrouble,
+    NotCovered,
+)
 from noria.market.requester.scheduling.seating import Choice
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
@@ -35,6 +41,7 @@ from tests.market.requester.fakes import (
     TruthfulRuns,
     key_of,
 )
+from tests.market.requester.sinks import sink_for
 
 PATIENCE = 30.0
 
@@ -146,12 +153,14 @@ async def running_job(
         journal=journal,
         estimates=estimates,
         clock=asyncio.get_running_loop().time,
-        notices=JobNotices(
-            cover=(uncovered if uncovered is not None else []).append,
-            replicas=(replicated if replicated is not None else []).append,
-            machine=(warned if warned is not None else []).append,
-            miners=(missing if missing is not None else []).append,
-            waiting=(told if told is not None else []).append,
+        warn=sink_for(
+            {
+                BudgetExceedsCover: uncovered,
+                NotCovered: replicated,
+                MachineTrouble: warned,
+                NetworkTrouble: missing,
+                JobWaits: told,
+            }
         ),
     )
     task = asyncio.get_running_loop().create_task(runner.run())

@@ -20,6 +20,7 @@ from noria.native.machine import MachineFailure
 from noria.native.outputs import split_output
 from noria.native.packages import Packages
 from noria.native.programs import HOW_TO_ADD
+from noria.primitives.voice import Once
 from tests.cluster.native.world import FEATURES, an_agent
 from tests.native.jails import Bench, require_jail
 from tests.native.package_index import install, publish  # noqa: F401
@@ -120,7 +121,7 @@ def test_a_miner_installs_them_and_keeps_the_packages_of_its_own_python(tmp_path
         call = command(*words).with_packages(CommandPackages("3.99", True, (package,)))
         call = call if is_served else msgspec.structs.replace(call, packages=())
         ended = bench.machine.start(0, call, memoryview(b""), None, bench.spool).result(120)
-        warn_of_missing_packages(words[0], CallReport.parse(ended.log), set())
+        warn_of_missing_packages(words[0], CallReport.parse(ended.log), Once())
         return split_output(ended.output)[0] if ended.status == 0 else ended.log
 
     with closing(bench.machine):
@@ -153,7 +154,7 @@ def test_a_python3_that_cannot_get_the_packages_stays_as_it_is(tmp_path, install
         ended = bench.machine.start(0, call, memoryview(b""), None, bench.spool).result(120)
     assert split_output(ended.output)[0] == b"another version\n1\n"
     with pytest.warns(RuntimeWarning, match=f"start it with `{named}"):
-        warn_of_missing_packages("sh", CallReport.parse(ended.log), set())
+        warn_of_missing_packages("sh", CallReport.parse(ended.log), Once())
 
 
 @pytest.mark.long

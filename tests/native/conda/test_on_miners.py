@@ -68,7 +68,7 @@ def test_two_miners_install_once_and_a_resumed_run_keeps_its_lock(forge, monkeyp
 
     lines = []
     monkeypatch.setattr(installations, "FIRST_SECONDS", 0)
-    monkeypatch.setattr(installations, "say", lines.append)
+    monkeypatch.setattr(installations, "tell", lines.append)
     forge.on_request = lambda handler: (
         handler.path.endswith("0.tar.bz2") and wait_for("a line", lambda: lines, 60)
     )

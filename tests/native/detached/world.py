@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from noria.bindings.market.views import read_job, read_job_count
 from noria.inference.models.store import ModelStore
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import MachineTrouble, NetworkTrouble
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
 from noria.native.client.detached.book import OrderBook
@@ -22,6 +22,7 @@ from noria.network.errors import PeerNotConnected
 from tests.contracts.market import REQUESTER, key_of
 from tests.inference.streaming.world import PRICE, Miner
 from tests.market.lifecycle.world import ACCOUNT, GIB
+from tests.market.requester.sinks import sink_for
 from tests.native import miner_world
 
 LIMIT = FUEL_PER_CORE_SECOND * PRICE
@@ -115,14 +116,13 @@ class Client:
         self.units = {}
         self.results = {}
         self.errors = {}
-        notices = JobNotices(miners=group.warnings.append, machine=group.warnings.append)
         survey = SoftwareSurvey(lambda miner, command: self.search.offer_of(miner, command))
         context = DetachedContext(
             chain=world.contract,
             transport=self.cable,
             journal=world.journal,
             book=self.book,
-            notices=notices,
+            warn=sink_for({NetworkTrouble: group.warnings, MachineTrouble: group.warnings}),
             folder="sweep",
             survey=survey,
             ask_offer=lambda miner: self.search.offer_of(miner, ""),

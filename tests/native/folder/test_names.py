@@ -13,6 +13,7 @@ from noria import LocalExecutor, NativeExecutor, Pool, RunChanged
 from noria.client.files.diagnostics.working_names import WorkingNameSearch
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.renaming import UNCHANGED
+from noria.primitives.voice import Once
 from noria.work.files.manifest import Entry, Folder
 from tests.cli import command
 from tests.native.jails import require_jail
@@ -99,7 +100,7 @@ def test_mirror_is_refused_where_it_cannot_work(monkeypatch):
     ],
 )
 def test_a_written_file_is_named_only_for_the_calls_own_names(folder, content, is_named, capsys):
-    told = set()
+    told = Once()
     for _ in range(2):
         WorkingNameSearch(folder, SENT, UNCHANGED, told).conclude({"list": content})
     assert capsys.readouterr().err.count("the written file 'list' holds") == is_named

@@ -8,6 +8,7 @@ import pytest
 
 from noria import NativeExecutor
 from noria.market.requester.transfer.uploads import Uploader
+from tests.client.plain_script import assert_says_little
 from tests.native.thread_network import _network as _network
 
 pytestmark = pytest.mark.long
@@ -41,3 +42,7 @@ def test_a_returned_file_is_not_uploaded_again_in_this_job_or_the_next(tmp_path,
     with NativeExecutor("50 NOR", time_limit="2m") as executor:
         assert uploaded_for(executor, Path("made/later")) < DETAILS_BYTES_MAX
     assert Path("made/later").stat().st_size == 64 * MIB
+
+
+def test_a_plain_script_says_little(tmp_path):
+    assert_says_little("NativeExecutor()", tmp_path, {})

@@ -14,6 +14,7 @@ from noria.native.bootstrap.tensors import ITEM_BYTES
 from noria.native.client import results as decoding
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.pickling import Parcel
+from noria.primitives.voice import Once
 from noria.work.results.decode import MalformedResult
 from tests.native.jails import require_jail
 from tests.native.values.tensor_forms import decoded, form
@@ -150,7 +151,7 @@ def test_what_a_result_gives_can_be_loaded_too(executor):
 
 
 def test_a_script_that_takes_a_tensor_for_a_remote_hears_why_it_is_none(executor, monkeypatch, capsys):
-    monkeypatch.setattr(type(Remote), "_has_said", False)
+    monkeypatch.setattr(type(Remote), "_once", Once())
     result = executor.submit(torch.ones, 2).result()
     assert not isinstance(1, Remote)
     assert "isinstance" not in capsys.readouterr().err

@@ -15,8 +15,8 @@ from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery import outputs as delivery
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.views import ViewFiles
-from noria.client.job.warnings import MachineTrouble
 from noria.cluster.native.offers import MIRROR, need_of, place_of
+from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.native.bootstrap import appendix
 from noria.native.calls import Call, InvalidCall, pack_header
 from noria.native.client.files.declared import save_outputs

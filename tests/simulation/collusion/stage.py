@@ -9,12 +9,13 @@ from noria.market.requester.budget import first_share
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import DrawTicket, JobPlan
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
 from noria.market.requester.verification.verified_result import Rerun, Reviser, VerifiedResult
 from noria.primitives.types import NOR
 from tests.market.requester.fakes import DOMAIN, PRICE, PROGRAM, PROTOCOL, RULES, FakeChain, key_of
+from tests.market.requester.sinks import sink_for
 from tests.simulation.collusion import calls
 from tests.simulation.collusion.machines import LocalRuntime, TimedMiner, TimedNetwork, TrialRuntime
 from tests.simulation.collusion.members import Colluder, Conspiracy
@@ -133,7 +134,7 @@ class JobStage:
             config,
             local_runs=self.runtime if hire.has_runtime else None,
             trial_runs=TrialRuntime(1, self.runtime.slowness) if hire.has_runtime else None,
-            notices=JobNotices(machine=self.warnings.append),
+            warn=sink_for({MachineTrouble: self.warnings}),
         )
 
     def miner_at(self, address: bytes) -> TimedMiner:

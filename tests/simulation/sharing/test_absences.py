@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from noria.client.job.warnings import CallRetried
 from noria.market.requester.errors import JobStalled, NoMachine
+from noria.market.requester.lifecycle.warnings import CallRetried
 from noria.native.client import thread
 from noria.native.client.assignment.state import REPEATS_MAX
 from tests.native.fake_miners import CORE_SECOND, now

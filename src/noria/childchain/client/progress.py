@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from dataclasses import dataclass
 
 from noria.primitives.text import mask_unprintable
 from noria.primitives.times import DAY_SECONDS, format_duration
+from noria.primitives.voice import show
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,4 +29,4 @@ class Step:
 
 def print_step(step: Step) -> None:
     """Print a step on standard error. It may quote an operator, so control characters are replaced."""
-    print(mask_unprintable(str(step)), file=sys.stderr, flush=True)
+    show(mask_unprintable(str(step)))

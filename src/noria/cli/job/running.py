@@ -26,9 +26,9 @@ from noria.cli.shared.output import json_text
 from noria.cli.shared.paid_chain import name_chain
 from noria.client.job.handle import JobHandle
 from noria.client.job.settings import JobOptions
-from noria.client.job.warnings import ResultsCorrected
 from noria.market.requester.closing_report import audit_lines, refund_lines, shortfalls, void_lines
 from noria.market.requester.errors import NOT_OPENED, OPENING_MAY_COME
+from noria.market.requester.lifecycle.warnings import ResultsCorrected
 from noria.market.requester.status import JobView, confidentiality, native_lines
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address

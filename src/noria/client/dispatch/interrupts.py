@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from noria.client.notebook.futures import ShownFuture
 from noria.primitives.formatting import count_of
+from noria.primitives.voice import tell
 
 if TYPE_CHECKING:
     from noria.client.dispatch.submissions import Submissions
@@ -47,7 +48,7 @@ def _explain_wait(calls: Submissions, kind: type[Exception]) -> None:
     is_detached = calls.run is not None and calls.run.withdraw is not None
     remedy = "run `noria job cancel`" if is_detached else "press Ctrl-C"
     if left > 0:
-        _say(
+        tell(
             f"{kind.__name__} has ended the `with` block, which still waits for {count_of(left, 'call')}: "
             f"{remedy} to stop the work and any further cost"
         )
@@ -66,7 +67,7 @@ def awaited_result(self: ShownFuture[T], timeout: float | None = None) -> T:
         # In a script, the interrupt goes on to close the executor.
         if isinstance(error, KeyboardInterrupt) and hasattr(sys, "ps1") and not self.done():
             _INTERRUPTED.add(self)
-            _say(f"the call runs on: {REMEDY}")
+            tell(f"the call runs on: {REMEDY}")
         # This frame would not help the user, and would keep the future in a cycle.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
         raise
@@ -76,9 +77,4 @@ def _warn_of_interrupted(awaited: Future[Any]) -> None:
     earlier = [one for one in _INTERRUPTED if one is not awaited and not one.done()]
     _INTERRUPTED.clear()
     if earlier:
-        _say(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")
-
-
-def _say(line: str) -> None:
-    with suppress(OSError, ValueError):
-        print(f"noria: {line}", file=sys.stderr)
+        tell(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")

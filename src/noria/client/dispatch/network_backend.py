@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -23,12 +23,13 @@ from noria.client.job.attempts import UnitOptions
 from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
 from noria.client.job.verified import WINDOW, VerifiedJob
-from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.maps.chunk_sizes import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
 from noria.client.maps.input_meter import InputMeter, are_small
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.survey import CodeWatch
+from noria.market.requester.lifecycle.warnings import CallRetried
 from noria.market.requester.scheduling.lot import SeatLot
+from noria.primitives.voice import warn
 from noria.work.functions import STANDARD, Arguments
 from noria.work.workers import Outcome
 
@@ -240,9 +241,8 @@ class NetworkBackend:
             self._limit_wait(sizer)
         sizer.fuel_limit = settled.fuel_limit
         if settled.fuel > sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
-            # A filter may turn the warning into an error, which would leave the chunk unfinished for ever.
-            with suppress(Warning):
-                warn_of_job(REPEATED.format(name), CallRetried)
+            # An error would leave the chunk unfinished for ever.
+            warn(REPEATED.format(name), CallRetried, may_raise=False)
 
 
 def _end_wait(sizer: ChunkSizer, calls: Submissions) -> None:

@@ -5,13 +5,13 @@ A new option needs a row in `OPTIONS`, and a parameter in each executor that the
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Flag, auto
 from typing import Final
 
 from noria.primitives.errors import Error, InvalidOption
+from noria.primitives.voice import warn
 
 
 class ExecutorKind(Flag):
@@ -149,7 +149,7 @@ def check_options(kind: ExecutorKind, given: Mapping[str, object]) -> None:
         explanation = f", which {reason}" if reason else _spelling_hint(kind, name)
         if kind is not ExecutorKind.PROGRAM:
             raise UnexpectedKeyword(f"{NAMES[kind]} got an unexpected keyword argument {name!r}{explanation}")
-        warnings.warn(f"{NAMES[kind]} ignores the keyword {name!r}{explanation}", stacklevel=3)
+        warn(f"{NAMES[kind]} ignores the keyword {name!r}{explanation}", blames_caller=True)
 
 
 def refuse_in_view(kind: ExecutorKind, refused: Iterable[str], usable: Iterable[str]) -> None:

@@ -13,8 +13,8 @@ from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from noria.client.job.warnings import warn_of_job
 from noria.client.notebook.futures import ShownFuture
+from noria.primitives.voice import Once, warn
 from noria.work.results.notices import SandboxWarning
 
 F = TypeVar("F", bound=Future[Any])
@@ -24,7 +24,7 @@ class UnreadErrors:
     """Reports one executor's unread errors, once for each class, because many calls often fail alike."""
 
     def __init__(self) -> None:
-        self._reported: set[str] = set()
+        self._reported = Once()
         self._process = os.getpid()
 
     def watch(self, future: F) -> F:
@@ -34,11 +34,9 @@ class UnreadErrors:
 
     def report(self, kind: str, message: str) -> None:
         """Warn, unless this is a forked process, which has only copies of the futures."""
-        if kind not in self._reported and os.getpid() == self._process:
-            self._reported.add(kind)
+        if os.getpid() == self._process and self._reported.claim(kind):
             # No caller is left to whom a filter could raise it.
-            with suppress(Warning):
-                warn_of_job(message, SandboxWarning)
+            warn(message, SandboxWarning, may_raise=False)
 
     def _note(self, future: Future[Any]) -> None:
         if isinstance(future, ShownFuture) and future._exception is not None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import operator
-import warnings
 from contextlib import suppress
 from typing import Any, Final, Self
 
 from noria.primitives.errors import InvalidOption
+from noria.primitives.voice import warn
 
 CALLS_AT_ONCE: Final = 64
 """The default worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
@@ -66,5 +66,5 @@ class BudgetFirst:
             if named.get("resume") is None:
                 raise InvalidOption("budget", problem)
             # A single wei is enough to reuse and collect results.
-            warnings.warn(f"budget {problem}", stacklevel=2)
+            warn(f"budget {problem}", blames_caller=True)
         return super().__new__(cls)

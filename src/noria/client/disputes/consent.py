@@ -16,6 +16,7 @@ from noria.client.providers.light.folder import genesis_root_of
 from noria.client.providers.local_network import FILE, NODE_VARIABLE, SPEC_FILE, local_networks
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.primitives.system.keyboard import ask_yes_or_no
+from noria.primitives.voice import show
 
 ANSWER_SECONDS: Final = 120.0
 
@@ -63,5 +64,5 @@ async def _confirm(question: str) -> bool:
         async with asyncio.timeout(ANSWER_SECONDS):
             return await ask_yes_or_no(question)
     except TimeoutError:
-        print(f"no answer within {ANSWER_SECONDS:g} s", file=sys.stderr)
+        show(f"no answer within {ANSWER_SECONDS:g} s")
         return False

@@ -25,6 +25,7 @@ from noria.primitives.concurrency.background import loop_time
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.times import format_duration
 from noria.primitives.types import Wei
+from noria.primitives.voice import Once
 
 Consent = Callable[[Dispute], Awaitable[bool]]
 """Decides whether a dispute's input may be published and its deposit paid."""
@@ -69,7 +70,7 @@ class Pursuit:
         """The highest deposit by `_subject`. A consent ends with its case, and survives a reorganisation."""
         self._failures = defaultdict[bytes, list[ChainAccessError]](list)
         self._problem = ""
-        self._said: set[str] = set()
+        self._said = Once()
         self._sightings = defaultdict[tuple[int, int, bytes], FinalityWatch](lambda: FinalityWatch(access))
         """Where the job had each accused assignment, by its number, index and miner."""
         self._started = 0.0
@@ -232,8 +233,7 @@ class Pursuit:
                 deadline = loop_time() + limit
 
     def _say_once(self, text: str, detail: str = "") -> None:
-        if text not in self._said:
-            self._said.add(text)
+        if self._said.claim(text):
             self._say(text + detail)
 
     def _stopped(self, reason: str) -> DisputeError:

@@ -21,8 +21,9 @@ from noria.client.files.partials import partial_name
 from noria.client.files.renaming import RENAMED
 from noria.client.files.spellings import DiskSpellings, contrast, real_path, stored_as
 from noria.client.files.stamps import Stamp
-from noria.client.job.warnings import MachineTrouble, warn_of_job
+from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.primitives.system.storage import sync_descriptor
+from noria.primitives.voice import warn
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.files.source import version_digest
 from noria.work.functions import MalformedResult
@@ -91,7 +92,7 @@ class DiskRoom:
                         raise
                     if not self.is_full:
                         self.is_full = True
-                        warn_of_job(f"the disk of {folder} is full: calls wait for room", MachineTrouble)
+                        warn(f"the disk of {folder} is full: calls wait for room", MachineTrouble)
                     if time.monotonic() > end:
                         self.abandon()
                     self._abandoned.wait(RETRY_SECONDS)
@@ -250,12 +251,6 @@ class OutputFolder:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), names[-1])
 
 
-def say(line: str) -> None:
-    """Print a line on standard error."""
-    with suppress(OSError, ValueError):
-        print(f"noria: {line}", file=sys.stderr)
-
-
 def guarded_folders() -> dict[Path, str]:
     """Return the folders in which a returned file could be run as code, and those above, with the reason."""
     named: list[tuple[str | Path, str]] = [(folder, "a part of sys.path") for folder in sys.path]
@@ -300,21 +295,21 @@ def warn_of_unsafe_names(files: Mapping[str, Content], folder: Path) -> None:
     hidden = files.keys() - wanted
     code = [name for name, path in wanted.items() if name != path]
     if moved := {name for name in hidden if name.startswith(f"{RENAMED}/")}:
-        warn_of_job(
+        warn(
             f"files such as {min(moved)!r} are not written to {folder}, because the call wrote them "
             "to a Path argument under an alias: pass a relative path below the current folder",
             FileNotWritten,
         )
     if outside := {name for name in hidden if name.startswith("../")}:
-        warn_of_job(f"files such as {min(outside)!r} are discarded: name them in writes=", FileNotWritten)
+        warn(f"files such as {min(outside)!r} are discarded: name them in writes=", FileNotWritten)
     if hidden := hidden - moved - outside:
-        warn_of_job(
+        warn(
             f"hidden files such as {min(hidden)!r} are not written to {folder}: let the call write to "
             "a relative name without a leading dot",
             FileNotWritten,
         )
     if code:
-        warn_of_job(
+        warn(
             f"Python could run returned files such as {min(code)!r}, so they get the suffix .txt in {folder}",
             FileNotWritten,
         )

@@ -15,8 +15,8 @@ from copy import copy
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.output import say
 from noria.client.files.spellings import relative_name
+from noria.primitives.voice import tell
 from noria.work.carried.lookup_guest import sent_name
 
 LEVEL: Final = re.compile(r"\.noria-up-([1-9][0-9]?)(?=/|\Z)")
@@ -105,7 +105,7 @@ class OutsideNames:
             else:
                 remedies.append("pass mirror=True (--mirror)")
             self._linked = []
-            say(IS_LINK.format(name, ", or ".join(remedies)))
+            tell(IS_LINK.format(name, ", or ".join(remedies)))
             return
 
     def _may_be_link(self, parent: Path) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.errors import FileNotSent
-from noria.client.job.warnings import warn_of_job
+from noria.primitives.voice import warn
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES
 from noria.work.results.decoder import strings_through
@@ -96,7 +96,7 @@ class Renaming:
         with strings_through(restore):
             yield
         if left:
-            warn_of_job(
+            warn(
                 f"a result has {left[0]!r} in place of the name of one of your folders, which a path loses "
                 f"in a call: {RELATIVE}",
                 FileNotSent,

@@ -28,9 +28,10 @@ from noria.client.files.delivery.backups import digest_of
 from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.inputs.snapshot import hash_trees
 from noria.client.files.inputs.trees import Tree, scan
-from noria.client.files.output import Content, say
+from noria.client.files.output import Content
 from noria.client.files.places import WrittenPlaces, name_of, versions_in
 from noria.client.files.report import FileReport
+from noria.primitives.voice import Once, tell
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.files.source import FolderSource
 
@@ -292,7 +293,7 @@ class TurnLine:
         self._contested: frozenset[str] = frozenset()
         """The files that several calls write. `must_wait` reads this set without the lock."""
         self._kinds: set[Hashable] = set()
-        self._told: set[str] = set()
+        self._told = Once()
         self._is_advancing = False
         self._is_stopped = False
 
@@ -393,9 +394,8 @@ class TurnLine:
             self._contested |= contested
             self._kinds.add(turn.kind)
         sentence = IN_TURN if contested else EDITED
-        if sentence not in self._told:
-            self._told.add(sentence)
-            say(sentence.format(min(contested or outdated)))
+        if self._told.claim(sentence):
+            tell(sentence.format(min(contested or outdated)))
 
     def _free(self, turn: Turn) -> None:
         self._reserved = {name: owner for name, owner in self._reserved.items() if owner is not turn}

@@ -12,12 +12,10 @@ from typing import Any
 
 from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery.outputs import OutputWriter
-from noria.client.files.executor_files import LISTED_MAX, AnyPath, ExecutorFiles, listed_name
+from noria.client.files.executor_files import AnyPath, ExecutorFiles, listed_name
 from noria.client.files.hub.cache import is_model
-from noria.client.files.inputs.hidden import WHOLE_SCHEME, is_hidden_entry, unsent_line
-from noria.client.files.inputs.snapshot import Mounts, Snapshot, hash_trees
-from noria.client.files.inputs.trees import Tree
-from noria.client.files.output import say
+from noria.client.files.inputs.hidden import WHOLE_SCHEME, is_hidden_entry
+from noria.client.files.inputs.snapshot import Mounts, Snapshot
 from noria.client.files.places import WRITABLE, paths_of, with_folders
 from noria.client.files.unit_files import UnitFiles
 from noria.primitives.errors import InvalidOption
@@ -94,18 +92,6 @@ class ViewFiles(ExecutorFiles):
     def _is_unsent(self, real: str) -> bool:
         # Otherwise the files of an earlier run would return among the new ones.
         return real in self._folders
-
-    def read(self, trees: Iterable[Tree]) -> None:
-        """Hash the trees. A workflow has thousands of views, so only the first paths get a line."""
-        trees = list(trees)
-        if len(self._listed) < LISTED_MAX:
-            super().read(trees)
-            return
-        hash_trees(trees, self.on_reading)
-        new = [tree for tree in trees if tree.hidden and tree.path.absolute() not in self._listed]
-        self._listed.update(tree.path.absolute() for tree in new)
-        if new:
-            say(unsent_line(sorted(name for tree in new for name in tree.hidden)))
 
     def unit(
         self, kind: Hashable, snapshot: Snapshot, mounts: Mounts, calls: int = 1, **options: Any

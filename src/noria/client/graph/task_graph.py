@@ -6,7 +6,6 @@ threads that deliver results must not do, and it follows a chain of any length w
 
 from __future__ import annotations
 
-import logging
 import os
 import threading
 import weakref
@@ -15,19 +14,18 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar, cast
 
 from noria.client.calls import PreparedFunction
 from noria.client.graph.arguments import OpenArguments, Prepare
 from noria.client.graph.dependant import DependantFuture
 from noria.client.graph.values import copied
 from noria.client.maps.call_counter import CallCounter
+from noria.primitives.voice import LOGGER
 from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
 Start: TypeAlias = Callable[[PreparedFunction, Arguments], F]
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class _FutureValue:

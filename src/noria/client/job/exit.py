@@ -10,8 +10,9 @@ import threading
 import weakref
 from typing import Final, Protocol
 
-from noria.client.job.warnings import ResultsCorrected
+from noria.market.requester.lifecycle.warnings import ResultsCorrected
 from noria.primitives.concurrency.interpreter_exit import interruptible
+from noria.primitives.voice import tell
 
 
 class _Executor(Protocol):
@@ -38,7 +39,7 @@ def _finish_all(*, stop: bool) -> None:
                 executor.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
             except ResultsCorrected as error:
                 # No caller is left to catch it, and the other jobs must still close.
-                print(f"noria: {error}", file=sys.stderr)
+                tell(str(error))
     # The first executor imports this module. Without one, no job is open.
     for job_thread in getattr(sys.modules.get("noria.client.job.thread"), "open_job_threads", list)():
         job_thread.close(wait=True, cancel_queued=stop, stop_running=stop)

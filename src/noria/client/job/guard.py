@@ -8,7 +8,6 @@ end of a pipe, which the kernel closes when the client dies. A slow or suspended
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import subprocess
 import sys
@@ -35,6 +34,7 @@ from noria.market.requester.journal import LIVE_STATES, JobJournal, JournalError
 from noria.market.requester.lifecycle.ending import CLOSE_REVERTED, end_stored_job
 from noria.market.requester.lifecycle.unlocking import let_payments_pass
 from noria.primitives.keys import PrivateKey
+from noria.primitives.voice import LOGGER
 
 GUARD_VARIABLE: Final = "NORIA_JOB_GUARD"
 """Environment variable whose value ``off`` runs jobs without a guard."""
@@ -52,7 +52,6 @@ _START: Final = (
 _PIPES: Final[set[int]] = set()
 """The writing ends of this process's pipes to its guards."""
 
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 _Connect: TypeAlias = Callable[[str | None, Callable[[str], None]], Awaitable[RequesterAccess]]
 

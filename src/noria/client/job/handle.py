@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -13,6 +12,7 @@ from noria.client.job.corrections import Correction, Corrections
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.status import Explanation, JobView, explain
 from noria.primitives.addresses import checksum_address
+from noria.primitives.voice import show
 
 if TYPE_CHECKING:
     from noria.client.job.thread import JobThread
@@ -87,12 +87,12 @@ class JobHandle:
         if not view.invalid or view.confidential or thread.row is None:
             return
         if is_interrupted:
-            _say(f"a miner signed an invalid result: `noria job dispute {view.job}` asks for a refund")
+            show(f"a miner signed an invalid result: `noria job dispute {view.job}` asks for a refund")
             return
         from noria.client.disputes.after_job import dispute_after_job
 
         settings = thread.settings
-        dispute_after_job(settings.node, thread.wallet, thread.row, consent=settings.dispute, say=_say)
+        dispute_after_job(settings.node, thread.wallet, thread.row, consent=settings.dispute, say=show)
 
     def view(self) -> JobView:
         """Return a snapshot of the job's money, assignments and units."""
@@ -105,7 +105,3 @@ class JobHandle:
     def __repr__(self) -> str:
         view = self._snapshot()
         return f"<job {'not open' if view.job is None else view.job}, {view.state}>"
-
-
-def _say(line: str) -> None:
-    print(line, file=sys.stderr, flush=True)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from noria.client.job.warnings import CallRetried, UnitsWithoutWeight, warn_of_job
 from noria.client.random_streams import UnrepeatableRandomNumbers
+from noria.market.requester.lifecycle.warnings import CallRetried, UnitsWithoutWeight
+from noria.primitives.voice import Once, warn
 
 if TYPE_CHECKING:
     from noria.client.job.thread import JobThread
@@ -24,7 +25,7 @@ class LimitWarnings:
 
     def __init__(self, thread: JobThread) -> None:
         self._thread = thread
-        self._shown: set[str] = set()
+        self._shown = Once()
 
     def check_input(self, size: int) -> None:
         """Warn if an input of `size` bytes is too large for a certificate."""
@@ -60,5 +61,5 @@ class LimitWarnings:
 
     def _once(self, topic: str, message: str, kind: type[Warning]) -> None:
         if topic not in self._shown:
-            warn_of_job(message, kind)
-            self._shown.add(topic)
+            warn(message, kind)
+            self._shown.claim(topic)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import queue
 import threading
 from collections.abc import Callable, Coroutine
@@ -11,12 +10,11 @@ from typing import Any, Final, TypeVar
 
 from noria.primitives.concurrency.background import serve_in_thread
 from noria.primitives.concurrency.interpreter_exit import started_executor
+from noria.primitives.voice import LOGGER
 
 T = TypeVar("T")
 
 JOIN_SECONDS: Final = 5.0
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class JobLoop:

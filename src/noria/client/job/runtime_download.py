@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import Final
 
 from noria.client.job.programs import RUNTIME
 from noria.market.requester.program_download import NoSource
+from noria.primitives.voice import show
 from noria.work.runtimes import (
     SCIENCE,
     DownloadFailed,
@@ -49,9 +49,9 @@ def obtain_runtime(download: Callable[[Path, Progress], None], *, is_needed: boo
             return install_copy(RUNTIME, download, progress)
     except RuntimeProblem as error:
         if isinstance(error, NoSource) and not is_needed:
-            print(f"warning: without the python runtime, {CONSEQUENCE}: {error}", file=sys.stderr, flush=True)
+            show(f"warning: without the python runtime, {CONSEQUENCE}: {error}")
             return None
-        print(f"warning: the miners did not provide the python runtime: {error}", file=sys.stderr, flush=True)
+        show(f"warning: the miners did not provide the python runtime: {error}")
     # Miners must not be able to switch off the checks by withholding the runtime.
     return install_or_warn(CONSEQUENCE, RUNTIME)
 
@@ -67,9 +67,9 @@ def obtain_science(download: Callable[[Path, Progress], None]) -> Runtime:
     try:
         with stderr_progress() as progress:
             install_copy(SCIENCE, download, progress)
-            print(f"compiling {SCIENCE} takes a few minutes (first use only)", file=sys.stderr, flush=True)
+            show(f"compiling {SCIENCE} takes a few minutes (first use only)")
             return install(SCIENCE, progress=progress)
     except DownloadFailed as error:
         # This is no warning, because a network's first scientific call always comes here.
-        print(f"the miners did not provide {SCIENCE}: {error}", file=sys.stderr, flush=True)
+        show(f"the miners did not provide {SCIENCE}: {error}")
     return ensure_installed(SCIENCE)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import builtins
 import os
 import sys
-import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -25,6 +24,7 @@ from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import FUEL_MAX, Address, Wei
+from noria.primitives.voice import warn
 from noria.work.runtimes import SCIENCE, Runtime, pinned
 
 if TYPE_CHECKING:
@@ -169,10 +169,10 @@ def settings_of(
         public = rule is None and not named
     if isinstance(miners, Iterable) and not named:
         exposure = " and is public: a block may publish its inputs" if public else ""
-        warnings.warn(
+        warn(
             f"miners lists no address, so the job chooses its own miners{exposure}. "
             "List the miners that you trust, or leave the option out",
-            stacklevel=3,
+            blames_caller=True,
         )
     return JobThreadSettings(
         budget=amount_of("budget", BUDGET if budget is None else budget),

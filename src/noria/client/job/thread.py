@@ -6,7 +6,6 @@ A second thread delivers the results, so that user callbacks cannot block the lo
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import threading
 from collections.abc import Callable, Collection, Sequence
@@ -47,18 +46,6 @@ from noria.client.job.setup import (
     read_ahead,
 )
 from noria.client.job.unit_queue import UnitQueue
-from noria.client.job.warnings import (
-    BudgetExceedsCover,
-    BudgetRunsOut,
-    JobWaits,
-    MachineTrouble,
-    NetworkTrouble,
-    NotCovered,
-    ResultsCorrected,
-    WorkersExceeded,
-    warn_of_job,
-    warn_without_raising,
-)
 from noria.client.linger.option import seconds_on
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
@@ -78,8 +65,13 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.resting import rest_without_job
+from noria.market.requester.lifecycle.warnings import (
+    JobWaits,
+    MachineTrouble,
+    NetworkTrouble,
+    NotCovered,
+)
 from noria.market.requester.machine_wish import MachineWish
 from noria.market.requester.program_download import download_program
 from noria.market.requester.status import JobView
@@ -91,6 +83,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Wei
+from noria.primitives.voice import LOGGER, warn
 from noria.work.runtimes import SCIENCE, Progress, Runtime, pinned
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import JobKey
@@ -112,8 +105,6 @@ UNCHECKED: Final = (
     "the requested confidence or sample does not hold, because this machine cannot run the job's program: "
     "install it with `noria runtime install`, or name the module's file. The confidence is only {:.6g}"
 )
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class _Runner(Protocol):
@@ -332,7 +323,7 @@ class JobThread:
         tasks.spawn(watch_finality(self._connected.access, self._warn_network))
         tasks.spawn(learn_names(self._connected.access, self.wallet.key))
         if self.settings.max_workers is not None and self.settings.max_running is None:
-            tasks.spawn(note_exceeded_workers(self.settings.max_workers, self.view, self._warn_workers))
+            tasks.spawn(note_exceeded_workers(self.settings.max_workers, self.view, self._warn))
         try:
             await self._run_job(tasks)
         finally:
@@ -423,15 +414,7 @@ class JobThread:
             trial_runs=self._trial_runs,
             journal=journal,
             estimates=self.estimates,
-            notices=JobNotices(
-                budget=lambda message: self._warn(message, BudgetRunsOut),
-                cover=lambda message: self._warn(message, BudgetExceedsCover),
-                replicas=lambda message: self._warn(message, NotCovered),
-                machine=lambda message: self._warn(message, MachineTrouble),
-                waiting=self._warn_waiting,
-                miners=self._warn_network,
-                void=lambda message: self._warn(message, ResultsCorrected),
-            ),
+            warn=self._warn_for_job,
             is_paused=self._is_paused,
         )
         if self._lingering is not None:
@@ -514,14 +497,17 @@ class JobThread:
         )
 
     def _warn(self, message: str, kind: type[UserWarning]) -> None:
-        """Issue a warning from the result thread."""
-        self._threads.deliver(lambda: warn_of_job(message, kind))
+        """Warn from the result thread, where a slow terminal cannot stop the loop."""
+        self._threads.deliver(partial(warn, message, kind, may_raise=False))
+
+    def _warn_for_job(self, message: str, kind: type[UserWarning]) -> None:
+        if kind is JobWaits:
+            self._warn_waiting(message)
+        else:
+            self._warn(message, kind)
 
     def _warn_network(self, message: str) -> None:
         self._warn(message, NetworkTrouble)
-
-    def _warn_workers(self, message: str) -> None:
-        self._threads.deliver(lambda: warn_without_raising(message, WorkersExceeded))
 
     def _warn_waiting(self, message: str) -> None:
         LOGGER.info("nothing has happened for a while: %s", message)

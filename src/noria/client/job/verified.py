@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -17,12 +16,13 @@ from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.limit_warnings import LimitWarnings
 from noria.client.job.settings import JobThreadSettings
-from noria.client.job.warnings import ResultsCorrected, SimulatedEnclaves, warn_of_job
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.confidential.sealed_units import SealedFolders, seal_input
+from noria.market.requester.lifecycle.warnings import ResultsCorrected, SimulatedEnclaves
 from noria.market.requester.units import Part
 from noria.primitives.types import FUEL_MAX
+from noria.primitives.voice import warn
 from noria.work.files.source import ChunkUnavailable
 from noria.work.units.sealing import JobKey
 
@@ -78,7 +78,7 @@ class VerifiedJob:
         from noria.client.job.thread import JobThread
 
         if settings.rule is not None and settings.rule.simulated:
-            warnings.warn(SIMULATED_NOTICE, SimulatedEnclaves, stacklevel=3)
+            warn(SIMULATED_NOTICE, SimulatedEnclaves, blames_caller=True)
         self.owner = os.getpid()
         room = files.room
         self.thread = JobThread(settings, lambda: room.is_full)
@@ -104,7 +104,7 @@ class VerifiedJob:
         """Note that a library gets results, and warn if audits may correct them without its knowledge."""
         if self.thread.settings.choice.audit and library not in self._borrowers:
             self._borrowers.add(library)
-            warn_of_job(
+            warn(
                 f"{library} cannot take back a result that an audit corrects later, so use its values only "
                 "after the executor's shutdown, which then raises ResultsCorrected, or remove audit",
                 RuntimeWarning,
@@ -175,9 +175,9 @@ class VerifiedJob:
                 f"{libraries} may be wrong: compute them again without audit"
             )
         if count:
-            warnings.warn(
+            warn(
                 f"a miner was caught, which voids {count:,} of the returned results: replace them from "
                 "executor.job.corrections",
                 ResultsCorrected,
-                stacklevel=4,
+                blames_caller=True,
             )

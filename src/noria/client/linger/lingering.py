@@ -6,12 +6,10 @@ therefore only be closed, and no script ever continues from stale totals.
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
-from typing import Final
 
 import msgspec
 
@@ -30,8 +28,7 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import ADOPTED, LINGERING, JobView
-
-LOGGER: Final = logging.getLogger("noria.jobs")
+from noria.primitives.voice import LOGGER
 
 
 class LingerHandover:

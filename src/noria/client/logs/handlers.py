@@ -14,8 +14,8 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any, Final
 
-from noria.client.job.warnings import warn_of_job
 from noria.client.survey import is_own, uses, variables_of
+from noria.primitives.voice import warn
 from noria.work.results.notices import SandboxWarning
 
 LEVELS: Final = {
@@ -41,7 +41,7 @@ def warn_of_handlers(name: str, code: Iterable[object], log: bytes) -> None:
     for function in code:
         if type(function) is FunctionType and is_own(function):
             for place in _missed_places(function):
-                warn_of_job(
+                warn(
                     f"what {name} logs does not reach {place}, because handlers stay in this process: read "
                     "standard error or future.log, or let the call write a file of its own",
                     SandboxWarning,

@@ -19,6 +19,7 @@ from noria.client.logs.repeats import SANDBOX_WARNING, ShownWarnings
 from noria.client.logs.standard_output import STDOUT, Logs
 from noria.primitives.errors import InvalidOption
 from noria.primitives.text import mask_unprintable
+from noria.primitives.voice import Once, show
 
 if TYPE_CHECKING:
     from noria.client.logs.store import LogWriter
@@ -112,7 +113,7 @@ class LogPublisher:
         self._writer = writer
         self._numbers = itertools.count()
         self._due: dict[CallLog, None] = {}
-        self._told: set[str] = set()
+        self._told = Once()
         self._has_thread = False
         self._thread_idle = threading.Event()
         self._thread_idle.set()
@@ -134,8 +135,7 @@ class LogPublisher:
 
     def tell(self, message: str) -> None:
         """Publish a line of Noria's own, once. It is printed only on request, since calls may be quiet."""
-        if message not in self._told:
-            self._told.add(message)
+        if self._told.claim(message):
             note = CallLog(self, "noria")
             note.is_printed = self._is_requested
             note.end_attempt(b"", f"{message}\n".encode())
@@ -173,10 +173,9 @@ class LogPublisher:
     def _show(self, label: str, text: str, code: Iterable[object]) -> None:
         new = self._warnings.without_repeats(text)
         if new:
-            _print(labelled(label, new.split("\n")[:-1]))
-        if new != text and REPEATED not in self._told:
-            self._told.add(REPEATED)
-            _print(labelled("noria", [REPEATED]))
+            show(labelled(label, new.split("\n")[:-1]))
+        if new != text and self._told.claim(REPEATED):
+            show(labelled("noria", [REPEATED]))
         # Nobody expects a warning in standard output.
         if self._explains and self._warnings.form.sub("", new).strip() and has_print(code):
             self.explain_redirection()
@@ -185,7 +184,7 @@ class LogPublisher:
         """Say once that standard output lacks the calls' lines, unless the user has chosen ``logs``."""
         if self._explains and sys.stdout not in _explained_outputs and is_output_redirected():
             _explained_outputs[:] = [sys.stdout]
-            _print(labelled("noria", [REDIRECTED]))
+            show(labelled("noria", [REDIRECTED]))
 
     def flush(self) -> None:
         """Publish and store all that is due, and wait for the lines that the thread has taken."""
@@ -213,10 +212,3 @@ class LogPublisher:
                 if not self._due:
                     self._has_thread = False
                     return
-
-
-def _print(text: str) -> None:
-    # A missing or closed stream must not cost a result.
-    with suppress(AttributeError, OSError, ValueError):
-        sys.stderr.write(f"{text}\n")
-        sys.stderr.flush()

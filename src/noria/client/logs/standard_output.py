@@ -17,8 +17,8 @@ from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from noria.client.errors import TooMuchPrinted, UnitFailed
-from noria.client.job.warnings import warn_without_raising
 from noria.client.maps.chunks import LongCallFailed
+from noria.primitives.voice import warn
 from noria.work.carried.print_guest import BYTES_MAX
 from noria.work.results.decode import printable
 
@@ -64,7 +64,7 @@ class ScriptOutput:
             If the disk is full, or the pipe or the file is closed. The call's own `print` would raise these.
         """
         if data is None:
-            warn_without_raising(MISSING, RuntimeWarning)
+            warn(MISSING, RuntimeWarning, may_raise=False)
         if not data or self._stream is None:
             return
         if renaming.names:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import sqlite3
 import threading
 from collections import deque
@@ -13,6 +12,7 @@ from typing import Final, NamedTuple
 
 from noria.market.requester.journal import JournalError, journal_failure
 from noria.primitives.disk.databases import open_database, transaction
+from noria.primitives.voice import LOGGER
 
 JOB_BYTES_MAX: Final = 1 << 20
 JOBS_MAX: Final = 16
@@ -31,8 +31,6 @@ delete from log_entries where job in (
     select job from log_entries group by job order by max(rowid) desc limit -1 offset ?
 )
 """
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class LogEntry(NamedTuple):

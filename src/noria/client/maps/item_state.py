@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from types import FunctionType, ModuleType
@@ -13,6 +12,7 @@ from noria.client.maps.item_search import CODE, code_in, definition_of, is_users
 from noria.client.maps.starting_globals import StartingGlobals
 from noria.client.survey import is_own_module, uses
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import Once, warn
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.state.computed_names import NamedGlobals
 from noria.work.functions import Call, CapturedFunction
@@ -63,7 +63,7 @@ class LateState:
     def __init__(self, function: str, *, reads_start: bool) -> None:
         self._function = function
         self.start = StartingGlobals() if reads_start else None
-        self.warned: set[str] = set()
+        self.warned = Once()
 
     def check(self, code: list[object], bound: NamedGlobals, names: set[str]) -> None:
         """Check the code and the globals that a native unit adds, and the `names` in that code."""
@@ -89,10 +89,9 @@ class LateState:
 
     def warn_once(self, template: str, names: list[str]) -> None:
         """Warn of these names, if there are any and the map has not had this warning."""
-        if names and template not in self.warned:
-            self.warned.add(template)
+        if names and self.warned.claim(template):
             text = template.format(function=self._function, names=", ".join(sorted(set(names))[:4]))
-            warnings.warn(text, SandboxWarning, stacklevel=1)
+            warn(text, SandboxWarning)
 
 
 class ItemState:

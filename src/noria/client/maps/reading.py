@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from noria.client.maps.contents import digest_of_data
 from noria.client.survey import survey
+from noria.primitives.voice import warn
 from noria.work.results.notices import SandboxWarning
 
 PLAIN_ITERABLES: Final = (list, tuple, range, dict, set, str, bytes)
@@ -34,11 +34,10 @@ def read_all(function: Callable[..., Any], iterables: Sequence[Iterable[Any]]) -
     arguments = list(items)
     if (_marks(survey(function, ()).values), digest_of_data(function, found.functions)) != before:
         name = getattr(function, "__qualname__", type(function).__name__)
-        warnings.warn(
+        warn(
             f"producing the items of a map of {name} has changed a variable that it can read, but all "
             "calls see one value: pass that value as an argument, or build a list of the items first",
             SandboxWarning,
-            stacklevel=1,
         )
     return arguments
 

@@ -23,10 +23,11 @@ from noria.client.providers.local_network import (
     find_networks,
     local_networks,
 )
-from noria.client.providers.rpc_access import LOGGER, NodeUnreachable, RpcAccess
+from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.client.providers.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
 from noria.primitives.releases import PEER_TOO_OLD, is_too_old
 from noria.primitives.times import DAY_SECONDS, format_duration
+from noria.primitives.voice import LOGGER
 
 if TYPE_CHECKING:
     from noria.client.providers.light.access import LightAccess

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 import time
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, suppress
@@ -44,6 +43,7 @@ from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import HASH_BYTES, Address, Hash32, Wei
+from noria.primitives.voice import LOGGER
 
 __all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess"]
 
@@ -65,8 +65,6 @@ FACTS_BYTES: Final = 1 << 20
 """Room for ten times as many programs. The facts of a stranger's node stay in memory too."""
 TOUCHED_MAX: Final = 1_000
 """So many accounts, and slots of each, count towards a call's witness."""
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 @dataclass(frozen=True, slots=True)

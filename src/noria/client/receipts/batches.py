@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import stat
 import threading
 from pathlib import Path
@@ -20,8 +19,8 @@ from noria.client.receipts.format import (
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.text import as_utf8
+from noria.primitives.voice import LOGGER
 
-LOGGER: Final = logging.getLogger("noria.jobs")
 WRITING: Final = threading.Lock()
 """Keeps an update from replacing a file that the program saves at the same time."""
 

@@ -11,7 +11,6 @@ from noria.client.files.renaming import Renaming, unaliased
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.graph.dependant import DependantFuture
-from noria.client.job.warnings import warn_without_raising
 from noria.client.resume.future import ReusedFuture
 from noria.client.resume.identity.fingerprint import NORIA, Fingerprint, FunctionIdentity
 from noria.client.resume.identity.released import BootstrapIdentity
@@ -22,6 +21,7 @@ from noria.client.resume.run import ResumeSession
 from noria.client.resume.tables import KeyedCall, ResumeTables
 from noria.client.resume.tier import ResumeTier
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import warn
 from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments
 
@@ -106,7 +106,7 @@ class ResumedFunction:
                 patterns, rooted=[one for one in reused.report.rooted if one not in own], is_observed=True
             )
             for category, text in review(reused.paths, report).items():
-                warn_without_raising(text, category)
+                warn(text, category, may_raise=False)
 
 
 def _identity_in(tables: ResumeTables, tier: ResumeTier, fn: object) -> FunctionIdentity:

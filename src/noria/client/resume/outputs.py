@@ -11,10 +11,10 @@ from functools import partial
 from pathlib import Path
 
 from noria.client.files.output import UNIT_DIGITS, Content, OutputFolder, saved_names
-from noria.client.job.warnings import warn_of_job
 from noria.client.resume.program import ScriptRun
 from noria.client.resume.report import ReuseReport
 from noria.client.resume.tables import ResumeTables
+from noria.primitives.voice import warn
 from noria.work.files.manifest import CHUNK_BYTES
 
 
@@ -159,7 +159,7 @@ def warn_of_stale(names: Sequence[str], origin: str) -> None:
     """Warn of the files that earlier calls have left in the output folder, if there are any."""
     if names:
         more = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
-        warn_of_job(
+        warn(
             f"the output folder still has {names[0]!r}{more} from {origin}: delete them if they are "
             "outdated, or name another output folder",
             RuntimeWarning,

@@ -7,10 +7,10 @@ from typing import Any
 
 import msgspec
 
-from noria.client.job.warnings import warn_of_job
 from noria.client.resume.symbols import DUPLICATE_MARK, Code, SymbolTable, by_name
 from noria.client.resume.tier import DecodedResult, Encode, ResumeTier
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.voice import warn
 from noria.work.guest.encoder import SCALARS
 
 
@@ -89,7 +89,7 @@ class StoredResultDecoder:
             if stored.optional.get(name, is_installed) != is_installed:
                 then = "without" if is_installed else "with"
                 now = "has now imported" if is_installed else "has not imported"
-                warn_of_job(
+                warn(
                     f"stored results of {self.name} were computed {then} the optional package {name}, which "
                     f"this process {now}, so new ones may differ: to replace them, name it in packages= and "
                     'pass changed="rerun", or use a new folder',
@@ -99,7 +99,7 @@ class StoredResultDecoder:
     def _warn_of_zone(self, stored: str, present: str) -> None:
         """Only warn, because few calls read the zone, and a laptop may change its own."""
         if stored != present:
-            warn_of_job(
+            warn(
                 f"stored results of {self.name} were computed in the time zone {stored or 'UTC'}, and new "
                 f"ones get {present or 'UTC'}: if the calls use local times, run the script with TZ set to "
                 "the former, or use a new folder",
@@ -120,7 +120,7 @@ class StoredResultDecoder:
 def warn_of_contents(what: str, stored: SymbolTable, present: SymbolTable) -> None:
     """Only warn, because a renewed token or a harmless new build must not discard paid work."""
     if changed := stored.changed_contents(present):
-        warn_of_job(
+        warn(
             f"{what} were computed before a change in {' and '.join(changed)}, and are used as they are: if "
             "that change matters to them, use a new folder",
             RuntimeWarning,

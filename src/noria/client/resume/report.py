@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import sys
 import threading
 from collections import Counter
-from contextlib import suppress
 from typing import Final
+
+from noria.primitives.voice import Once, tell
 
 REUSED: Final = "reused {count} from {folder!r}"
 SAVED: Final = "saved {count}"
@@ -27,7 +27,7 @@ class ReuseReport:
         self._owner = os.getpid()
         self._lock = threading.Lock()
         self._counts: Counter[str] = Counter()
-        self._announced: set[str] = set()
+        self._announced = Once()
 
     def add(self, sentence: str, count: int = 1) -> None:
         """Count results."""
@@ -42,9 +42,8 @@ class ReuseReport:
 
     def announce(self, line: str) -> None:
         """Print a line now, unless it was printed before."""
-        if line not in self._announced:
-            self._announced.add(line)
-            _say(line)
+        if self._announced.claim(line):
+            tell(line)
 
     def say(self) -> None:
         """Print the counts since the last time, if there are any."""
@@ -58,9 +57,4 @@ class ReuseReport:
             for sentence, count in ({REUSED: 0} | counts).items()
         ]
         if counts:
-            _say("; ".join(sentences))
-
-
-def _say(line: str) -> None:
-    with suppress(OSError, ValueError):
-        print(f"noria: {line}", file=sys.stderr)
+            tell("; ".join(sentences))

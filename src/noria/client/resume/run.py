@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.job.warnings import ResultsCorrected, warn_of_job
 from noria.client.random_streams import KEY_BYTES, RandomStreams
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.edits import EditHistory
@@ -31,9 +30,11 @@ from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.reuse import StoredValues
 from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.tables import CallRow, KeyedCall, ResumeTables, call_key
+from noria.market.requester.lifecycle.warnings import ResultsCorrected
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.verification.policy import VerificationPolicy
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import warn
 
 if TYPE_CHECKING:
     from noria.market.requester.status import JobView
@@ -256,7 +257,7 @@ class ResumeSession:
             self.values.clear()
             self.report.say()
         if banned:
-            warn_of_job(
+            warn(
                 f"this run has reused results of {machine_name(banned[0])}, which is now banned: run the "
                 "script again to replace them",
                 ResultsCorrected,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import builtins
 from functools import lru_cache
 
-from noria.client.job.warnings import warn_of_job
 from noria.client.random_streams import RepeatedRandomNumbers
 from noria.client.resume.tables import KeyedCall
+from noria.primitives.voice import Once, warn
 
 
 class RepeatDetector:
@@ -20,8 +20,8 @@ class RepeatDetector:
     def __init__(self, folder_id: bytes, *, is_seeded: bool) -> None:
         shell = getattr(builtins, "get_ipython", object)()
         self._returned = _returned_in(getattr(shell, "execution_count", None)).setdefault(folder_id, {})
-        self._mixed: set[str] = set()
-        self._may_warn = not is_seeded
+        self._once = Once()
+        self._is_seeded = is_seeded
 
     def add(self, name: str, call: KeyedCall, *, may_repeat: bool, is_kept: bool = False) -> None:
         """Note that the script gets a call's result, and warn if it has got one for this key before."""
@@ -29,17 +29,15 @@ class RepeatDetector:
         self._returned[call.key] = call.fingerprint.digest
         if before is None:
             return
-        if is_kept and before != call.fingerprint.digest and name not in self._mixed:
-            self._mixed.add(name)
-            warn_of_job(
+        if is_kept and before != call.fingerprint.digest and self._once.claim(name):
+            warn(
                 f"an earlier executor has made this call of {name} with other code or variables, and "
                 'changed="keep" may mix up their results: pass what differs as an argument, or give each '
                 "executor its own folder",
                 RuntimeWarning,
             )
-        if may_repeat and self._may_warn:
-            self._may_warn = False
-            warn_of_job(
+        if may_repeat and not self._is_seeded and self._once.claim(RepeatedRandomNumbers):
+            warn(
                 "an earlier executor has made the same call, so any random numbers in this result of "
                 f"{name} are no new sample: pass the round as an argument, or give each executor its own "
                 "folder",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
@@ -14,16 +13,17 @@ import msgspec
 
 from noria.client.files.output import FULL_SECONDS, RETRY_SECONDS
 from noria.client.files.renaming import UNCHANGED, Renaming
-from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.client.resume.checks import VerificationRecord
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, WORKER_IDS, Fingerprint
 from noria.client.resume.stored import StoredResult, pack, unpack
 from noria.client.resume.symbols import SymbolTable
+from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.primitives.disk.databases import run_script
 from noria.primitives.disk.storage_faults import write_problem
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import warn
 
 if TYPE_CHECKING:
     from noria.client.resume.edits import CallInputs
@@ -314,9 +314,8 @@ class ResumeTables:
                 may_pass = error.is_disk_full or write_problem(self._folder.private)
                 if not may_pass or self._abandoned.is_set():
                     raise
-                # A filter may turn the warning into an error, which would lose a paid result.
-                with suppress(Warning):
-                    warn_of_job(f"calls wait, because {error}", MachineTrouble)
+                # An error would lose a paid result.
+                warn(f"calls wait, because {error}", MachineTrouble, may_raise=False)
             if time.monotonic() > end:
                 self.abandon()
             self._abandoned.wait(RETRY_SECONDS)

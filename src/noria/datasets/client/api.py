@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from os import PathLike
@@ -32,12 +31,9 @@ from noria.datasets.wording import PYTHON
 from noria.primitives.amounts import parse_amount
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import FUEL_MAX
+from noria.primitives.voice import show
 
 _File: TypeAlias = str | PathLike[str]
-
-
-def _print_line(line: str) -> None:
-    print(line, file=sys.stderr, flush=True)
 
 
 def try_data(
@@ -47,7 +43,7 @@ def try_data(
     *,
     fuel: int = FUEL_MAX,
     node: str | None = None,
-    progress: Callable[[str], None] | None = _print_line,
+    progress: Callable[[str], None] | None = show,
 ) -> dict[str, DataTrial]:
     """Run a script on the sample of each data set, free of charge, as ``noria data try`` does.
 
@@ -82,7 +78,7 @@ def ask_data(
     accept_flagged: bool = False,
     node: str | None = None,
     wallet: Wallet | None = None,
-    progress: Callable[[str], None] | None = _print_line,
+    progress: Callable[[str], None] | None = show,
 ) -> dict[str, DataAnswer]:
     """Pay each data set's owner for the result of an approved script, as ``noria data ask`` does.
 
@@ -151,7 +147,7 @@ def try_table(
     question: _File | Mapping[str, object],
     *,
     node: str | None = None,
-    progress: Callable[[str], None] | None = _print_line,
+    progress: Callable[[str], None] | None = show,
 ) -> dict[str, NoisyTable]:
     """Count the sample of each data set, free of charge, as ``noria data try --table`` does.
 
@@ -179,7 +175,7 @@ def ask_table(
     again: bool = False,
     node: str | None = None,
     wallet: Wallet | None = None,
-    progress: Callable[[str], None] | None = _print_line,
+    progress: Callable[[str], None] | None = show,
 ) -> dict[str, NoisyTable]:
     """Pay each data set's owner for counts and means with noise, as ``noria data ask --table`` does.
 

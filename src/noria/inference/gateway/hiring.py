@@ -24,7 +24,7 @@ from noria.market.requester.errors import NoMiners
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobPlan
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.market.requester.transport import requester_transport
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
@@ -151,7 +151,7 @@ async def open_model_job(
             transport,
             config,
             journal=journal,
-            notices=JobNotices(machine=notify),
+            warn=lambda message, kind: notify(message) if kind is MachineTrouble else None,
         )
         job.is_guided = guided
         job.model_bytes = model.size_bytes

@@ -21,7 +21,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
+from noria.market.requester.lifecycle.warnings import WarningSink, drop_warning
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.primitives.amounts import exact_amount
@@ -52,13 +52,13 @@ class StreamingJob:
         config: JobConfig,
         *,
         journal: JobJournal | None = None,
-        notices: JobNotices = NO_NOTICES,
+        warn: WarningSink = drop_warning,
     ) -> None:
         config.plan.require_named_miners()
         self.named = config.plan.named
         self._clock = asyncio.get_running_loop().time
         self.lifecycle: JobLifecycle[StreamingAssignment] = JobLifecycle(
-            self, chain, transport, config, journal=journal, notices=notices, clock=self._clock
+            self, chain, transport, config, journal=journal, warn=warn, clock=self._clock
         )
         self._assignments = self.lifecycle.roster.current
         self._budget = self.lifecycle.budget

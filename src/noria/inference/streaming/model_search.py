@@ -29,6 +29,7 @@ from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.network.peers import PeerId
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
+from noria.primitives.voice import Once
 from noria.work.units.ids import ProgramId
 
 INSTALL_SECONDS: Final = 300.0
@@ -132,7 +133,7 @@ class ModelSearch:
         waiting = draw_order(capacities, random.SystemRandom())[:ASKED_MAX]
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._install_seconds
-        has_notified = False
+        once = Once()
         offers: list[ModelOffer] = []
         while True:
             for group in groups(waiting):
@@ -144,8 +145,7 @@ class ModelSearch:
             waiting = [miner for miner in waiting if answers[miner] == INSTALLING]
             if not waiting or loop.time() >= deadline:
                 break
-            if not has_notified:
-                has_notified = True
+            if once.claim():
                 self._notify(f"waiting up to {self._install_seconds:g} s for miners that install the model")
             await asyncio.sleep(RETRY_SECONDS)
         if offers:

@@ -13,6 +13,7 @@ from typing import Final
 from noria.primitives.amounts import exact_amount
 from noria.primitives.formatting import count_of
 from noria.primitives.types import Wei
+from noria.primitives.voice import Once
 
 START_UNITS: Final = 4
 """Number of units that a voucher covers before the miner has a verified result."""
@@ -232,7 +233,7 @@ class JobBudget:
     total: int
     assignments: dict[int, AssignmentBudget] = field(default_factory=dict)
     stranded: int = 0
-    _warned: bool = False
+    _once: Once = field(default_factory=Once, compare=False, repr=False)
 
     @property
     def free(self) -> int:
@@ -305,7 +306,8 @@ class JobBudget:
 
     def set_total(self, total: int) -> None:
         """Adopt the budget on chain. After a top-up, the user gets another warning."""
-        self._warned = self._warned and total <= self.total
+        if total > self.total:
+            self._once = Once()
         self.total = total
 
     @property
@@ -341,10 +343,8 @@ class JobBudget:
 
     def should_warn(self) -> bool:
         """Return True once, when most of the budget is spent."""
-        if self._warned or (self.spent + self.stranded) * WARN_DENOMINATOR < self.total * WARN_NUMERATOR:
-            return False
-        self._warned = True
-        return True
+        is_low = (self.spent + self.stranded) * WARN_DENOMINATOR >= self.total * WARN_NUMERATOR
+        return is_low and self._once.claim()
 
 
 def first_share(budget: int, miners: int, unit_price: int) -> int:

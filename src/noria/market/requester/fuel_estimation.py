@@ -7,7 +7,6 @@ Once a call exceeds one, later calls of its function start with the next.
 from __future__ import annotations
 
 import asyncio
-import logging
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Hashable
@@ -16,6 +15,7 @@ from typing import Any, Final
 
 from noria.market.requester.units import Trial, WorkUnit
 from noria.market.requester.verification.local_execution import LocalExecution, run_unit
+from noria.primitives.voice import LOGGER
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
@@ -31,8 +31,6 @@ REMOTE_PROBE_SECONDS: Final = 3.0
 """How long units wait for miners to finish the first unit of their kind."""
 LONG_FUEL_MIN: Final = 10**12
 """A long unit gets at least this fuel limit, however small the budget is."""
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 @dataclass(slots=True)

@@ -27,7 +27,15 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
+from noria.market.requester.lifecycle.warnings import (
+    MachineTrouble,
+    NetworkTrouble,
+    NotCovered,
+    ResultsCorrected,
+    WarningSink,
+    drop_warning,
+    of_kind,
+)
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.rebalancing import Rebalancer
 from noria.market.requester.scheduling.scheduler import Scheduler
@@ -51,7 +59,7 @@ class JobRunner:
 
     Parameters
     ----------
-    chain, transport, config, journal, notices, clock
+    chain, transport, config, journal, warn, clock
         See `JobLifecycle`.
     local_runs, trial_runs
         Run units on this machine, see `FuelProbes`; None if that is impossible.
@@ -71,7 +79,7 @@ class JobRunner:
         trial_runs: LocalExecution | None = None,
         journal: JobJournal | None = None,
         estimates: FuelEstimates | None = None,
-        notices: JobNotices = NO_NOTICES,
+        warn: WarningSink = drop_warning,
         is_paused: Callable[[], bool] = bool,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -81,14 +89,13 @@ class JobRunner:
             transport,
             config,
             journal=journal,
-            notices=notices,
+            warn=warn,
             clock=clock,
             is_idle=lambda: not self.scheduler.live,
         )
         self.assignments = self.lifecycle.roster.current
         self.budget = self.lifecycle.budget
         self._config = config
-        self._notices = notices
         self.scheduler: Scheduler = Scheduler(
             config.replicas,
             config.sample,
@@ -106,21 +113,21 @@ class JobRunner:
             patience=config.patience,
             has_confidence=config.has_confidence,
             accuse=self.lifecycle.writer.accuse,
-            warn_replicas=notices.replicas,
-            warn=notices.machine,
-            warn_void=lambda label: notices.void(VOID.format(label)),
+            warn_replicas=of_kind(warn, NotCovered),
+            warn=of_kind(warn, MachineTrouble),
+            warn_void=lambda label: warn(VOID.format(label), ResultsCorrected),
             is_paused=is_paused,
             max_running=config.max_running,
             clock=clock,
         )
-        self._rebalancer = Rebalancer(self.lifecycle, self.scheduler, notices)
+        self._rebalancer = Rebalancer(self.lifecycle, self.scheduler)
         self._watchdog = Watchdog(
             self.scheduler,
             self.assignments,
             self.view,
             self._rebalancer.exhaustion,
             patience=config.patience,
-            notices=notices,
+            warn=warn,
             clock=clock,
             is_group=is_in_group(chain.access),
         )
@@ -177,7 +184,7 @@ class JobRunner:
         for assignment in self.assignments:
             # A ban has been reported already.
             if assignment.budget.committed > assignment.budget.received and not assignment.budget.is_banned:
-                self._notices.miners(describe_charge(assignment.view()))
+                self.lifecycle.warn(describe_charge(assignment.view()), NetworkTrouble)
 
     async def top_up(self, amount: int) -> None:
         """Add `amount` wei to the budget, or raise `JobError` or `ChainAccessError`."""

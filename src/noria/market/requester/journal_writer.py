@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
@@ -29,6 +28,7 @@ from noria.market.requester.unit_listing import NotedResult, UnitListing, except
 from noria.market.requester.verification.evidence import Evidence
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Address
+from noria.primitives.voice import LOGGER, Once
 from noria.work.files.output import stdout_of
 from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
@@ -38,8 +38,6 @@ RETRY_SECONDS: Final = 30.0
 RECEIPTS_WAITING_MAX: Final = 10_000
 """Maximum number of unwritten receipts in memory; beyond it, the oldest are lost."""
 EVIDENCE_WAITING_MAX: Final = 64
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class JournalWriter:
@@ -75,7 +73,7 @@ class JournalWriter:
         self._requester = requester
         self._clock = clock
         self._warn = warn
-        self._has_warned = False
+        self._once = Once()
         self.row: int | None = None
         self._receipts: deque[tuple[SignedReceipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._exceptions: deque[tuple[Receipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
@@ -220,8 +218,7 @@ class JournalWriter:
         except JournalError as error:
             LOGGER.warning("job %s continues, but its receipts are not written yet: %s", view.job, error)
             self._next_write = self._clock() + RETRY_SECONDS
-            if not self._has_warned:
-                self._has_warned = True
+            if self._once.claim():
                 self._warn(f"the job continues, but its receipts are not written yet: {error}")
             return False
         self._next_write = self._clock() + WRITE_SECONDS

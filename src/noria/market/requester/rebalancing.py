@@ -8,7 +8,6 @@ keeps its assignment, so a job can draw at most `ASSIGNMENTS_MAX` miners, presen
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds
@@ -19,9 +18,10 @@ from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import NoMiners, first_of
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import BudgetExceedsCover
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.primitives.amounts import short_amount
+from noria.primitives.voice import LOGGER, Once
 
 REPLACE_SECONDS: Final = 12.0
 """An unreachable miner is replaced after this time."""
@@ -44,15 +44,11 @@ BUSY_SECONDS: Final = 10.0
 REFUSERS_MAX: Final = 4
 """A job stops replacing miners that refuse units once it has this many more of them than it asked for."""
 
-LOGGER: Final = logging.getLogger("noria.jobs")
-
 
 class Rebalancer:
     """Decides when a verified job raises caps and draws more miners. The arguments are its `JobRunner`'s."""
 
-    def __init__(
-        self, lifecycle: JobLifecycle[AssignmentState], scheduler: Scheduler, notices: JobNotices
-    ) -> None:
+    def __init__(self, lifecycle: JobLifecycle[AssignmentState], scheduler: Scheduler) -> None:
         self._lifecycle = lifecycle
         self._chain = lifecycle.chain
         self._plan = lifecycle.config.plan
@@ -61,8 +57,7 @@ class Rebalancer:
         self._spawn = lifecycle.tasks.spawn
         self._clock = lifecycle.clock
         self._scheduler = scheduler
-        self._notices = notices
-        self._is_beyond_cover = False
+        self._once = Once()
         self._extend_at = 0.0
         self._is_by_lot = lifecycle.config.choose == "lot"
         self._is_extending = False
@@ -126,13 +121,13 @@ class Rebalancer:
 
     def _report_cover(self, budget: AssignmentBudget, amount: int) -> None:
         """Warn if this raise is the first that takes a cap above the cover."""
-        if self._is_beyond_cover or budget.cover is None or budget.cap + amount <= budget.cover:
+        if budget.cover is None or budget.cap + amount <= budget.cover or not self._once.claim():
             return
-        self._is_beyond_cover = True
-        self._notices.cover(
+        self._lifecycle.warn(
             f"the court refunds at most {short_amount(budget.cover)} per miner, and this job must now pay a "
             f"miner more, so up to {short_amount(self._budget.available)} of its budget, and any top-up, are "
-            "not protected: to avoid that, cancel the job and split the remaining work into smaller jobs"
+            "not protected: to avoid that, cancel the job and split the remaining work into smaller jobs",
+            BudgetExceedsCover,
         )
 
     def _retire_miners(self) -> None:

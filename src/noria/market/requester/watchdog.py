@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Hashable, Sequence
 from math import inf
 from typing import Final
@@ -19,7 +18,7 @@ from noria.market.requester.errors import (
     NoMiners,
     first_of,
 )
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import JobWaits, NetworkTrouble, WarningSink
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.scheduling.placement import INSTALL_WAIT_SECONDS
 from noria.market.requester.scheduling.scheduler import Scheduler
@@ -30,6 +29,7 @@ from noria.market.requester.scheduling.timeouts import (
     stalled_message,
 )
 from noria.market.requester.status import JobView, explain
+from noria.primitives.voice import LOGGER, Once
 
 REPORT_SECONDS: Final = 3.0
 """A miner that has been unreachable for this long causes a warning."""
@@ -52,8 +52,6 @@ FEW_HAVE_RUNTIME: Final = (
     "result. With the option confidence, this machine checks each call that a miner has passed on"
 )
 
-LOGGER: Final = logging.getLogger("noria.jobs")
-
 
 class Watchdog:
     """Watches one job. The arguments belong to its `JobRunner`, which calls `tick` periodically.
@@ -70,7 +68,7 @@ class Watchdog:
         exhaustion: Callable[[], str],
         *,
         patience: float,
-        notices: JobNotices,
+        warn: WarningSink,
         clock: Callable[[], float],
         is_group: bool = False,
     ) -> None:
@@ -79,12 +77,12 @@ class Watchdog:
         self._assignments = assignments
         self._view = view
         self._exhaustion = exhaustion
-        self._notices = notices
+        self._warn = warn
         self._clock = clock
         self._patience = patience
         self._timer = StallTimer(patience, clock)
         self._work_timer = StallTimer(inf, clock)
-        self._reported: set[Hashable] = set()
+        self._reported = Once()
         self._cut_off_at = -inf
         # A user who has raised the patience wants to wait for the miners.
         self._fails_early = patience <= PATIENCE_SECONDS
@@ -127,9 +125,8 @@ class Watchdog:
             self._report("runtime", FEW_HAVE_RUNTIME)
 
     def _report(self, topic: Hashable, message: str) -> None:
-        if topic not in self._reported:
-            self._reported.add(topic)
-            self._notices.miners(message)
+        if self._reported.claim(topic):
+            self._warn(message, NetworkTrouble)
 
     def _check_line(self) -> None:
         """Warn without naming a miner if all that have ever answered are out of reach."""
@@ -230,7 +227,7 @@ class Watchdog:
         is_believed = is_at_work and not self._work_timer.is_over
         self._timer.observe((signs, progress), is_moving=is_moving or is_believed)
         if self._timer.should_notify():
-            self._notices.waiting(first_line(explain(self._view())))
+            self._warn(first_line(explain(self._view())), JobWaits)
         if self._timer.is_over:
             view = self._view()
             waited = self._work_timer.waited if is_at_work else self._timer.waited

@@ -11,9 +11,9 @@ from noria.client.estimates.comparison import JAIL, compare_calls, sample_call
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.job.lifetime import JobLifetime
-from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams
+from noria.market.requester.lifecycle.warnings import CallRetried
 from noria.native.client.backend import NativeBackend
 from noria.native.client.functions import name_of
 from noria.native.client.future import NativeFuture
@@ -22,6 +22,7 @@ from noria.native.client.native_calls import NativeCalls
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.system import require_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes
+from noria.primitives.voice import warn
 
 
 def compare_in_jail(
@@ -33,13 +34,13 @@ def compare_in_jail(
     if not arguments:
         raise ValueError("the sample is empty: pass some representative arguments")
     if native.limits.connect:
-        warn_of_job(
+        warn(
             f"the comparison runs each call of {name_of(fn)} twice, in a jail and outside it, so servers get "
             "its requests twice: choose a sample for which that does no harm",
             CallRetried,
         )
     if native.limits.conda:
-        warn_of_job(
+        warn(
             f"outside the jail, {name_of(fn)} gets this machine's programs and variables, and not those of "
             "conda: to compare equal ones, start Python in that environment",
             RuntimeWarning,

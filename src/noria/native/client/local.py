@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 import threading
 import time
 from collections import OrderedDict
@@ -37,6 +36,7 @@ from noria.native.outputs import split_result, spooled
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.primitives.types import Wei
+from noria.primitives.voice import tell
 
 if TYPE_CHECKING:
     from noria.native.client.joining.joiner import Joiner
@@ -299,7 +299,7 @@ class LocalJob:
                     continue
                 self._note = note
                 self._note_due = time.monotonic() + NOTE_SECONDS / 2
-            print(f"noria: {note}", file=sys.stderr, flush=True)
+            tell(note)
 
     def _forget(self, unit: WorkUnit, spool: Path | None = None) -> None:
         with self._changed:

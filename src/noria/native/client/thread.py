@@ -20,7 +20,6 @@ from noria.client.funding.sponsors import seek_admission
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
 from noria.client.job.thread import JobThread
-from noria.client.job.warnings import BudgetRunsOut, JobWaits, MachineTrouble
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
 from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER
@@ -29,7 +28,7 @@ from noria.market.requester.errors import BudgetSpent, JobError, NoMachine
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import JobWaits
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import JobView
@@ -304,13 +303,8 @@ class NativeJobThread(JobThread):
             {miner: offer.machine for miner, offer in offers.items()},
             journal=journal,
             spool_folder=self._spool_folder,
-            notices=JobNotices(
-                machine=partial(self._warn, kind=MachineTrouble),
-                waiting=self._warn_waiting,
-                budget=partial(self._warn, kind=BudgetRunsOut),
-                miners=self._warn_network,
-                installing=lambda line: self._threads.deliver(partial(self.on_installation, line)),
-            ),
+            warn=self._warn_for_job,
+            on_installation=lambda line: self._threads.deliver(partial(self.on_installation, line)),
             queue_seconds=self._queue_seconds,
             is_paused=self._is_paused,
             hiring=self._late_hiring(config.plan, call),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import sys
 import time
 from contextlib import closing, suppress
 from typing import Final
@@ -27,6 +26,7 @@ from noria.primitives.errors import Error
 from noria.primitives.keys import InvalidKey, PrivateKey
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
+from noria.primitives.voice import tell
 
 PURSE_SECONDS: Final = 3_600.0
 """The purse follows the order within seconds. This also lets a lost branch of the chain be replayed."""
@@ -74,7 +74,7 @@ async def _prepare(grant: Grant, key: PrivateKey, journal: JobJournal) -> None:
     failures = 0
     while True:
         try:
-            async with await open_requester_access(None, _say) as access:
+            async with await open_requester_access(None, tell) as access:
                 import_names(access.genesis_root, os.environ.pop(NAMES_VARIABLE, ""))
                 await await_purse(access, key.address)
                 await close_old_jobs(access, key, journal)
@@ -82,7 +82,7 @@ async def _prepare(grant: Grant, key: PrivateKey, journal: JobJournal) -> None:
             if time.time() >= grant.until:
                 raise DriverNotReady(f"the group's chain has been unavailable: {error}") from error
             if failures == QUIET_FAILURES:
-                _say(f"the script waits for the group's chain: {error.__cause__ or error}")
+                tell(f"the script waits for the group's chain: {error.__cause__ or error}")
             failures += 1
             await asyncio.sleep(RETRY_SECONDS)
         else:
@@ -120,8 +120,3 @@ async def close_old_jobs(access: AccountAccess, key: PrivateKey, journal: JobJou
             # Without gas, the job ends at its deadline. The script may need only its saved results.
             with suppress(InsufficientFunds):
                 await end_job(access, chain, each.job)
-
-
-def _say(text: str) -> None:
-    with suppress(OSError):
-        sys.stderr.write(f"noria: {text}\n")

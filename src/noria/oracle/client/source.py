@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing
 from decimal import Decimal
@@ -19,6 +18,7 @@ from noria.oracle.sources.file import read_source, write_source
 from noria.oracle.sources.trial import SourceFailed, run_trial
 from noria.oracle.sources.typed import authored_source
 from noria.oracle.sources.urls import encode_arguments
+from noria.primitives.voice import warn
 from noria.work.runtimes import ensure_installed
 
 __all__ = ["InvalidArguments", "InvalidSource", "Source", "SourceFailed", "SourceWarning"]
@@ -134,7 +134,7 @@ class Source:
         for warning in trial.warnings:
             if warning.concern not in self._accepted:
                 consent = f'{warning.concern.condition}: accept=["{warning.concern}"]'
-                warnings.warn(f"{warning} ({consent})", SourceWarning, stacklevel=2)
+                warn(f"{warning} ({consent})", SourceWarning, blames_caller=True)
         if trial.reading.number is not None:
             return Decimal(self.document.show(trial.reading.number).replace(",", ""))
         text = trial.reading.text or b""

@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Protocol
 
+from noria.primitives.voice import show
+
 
 class Finish(Protocol):
     """A function that waits for all pending calls, or stops them."""
@@ -45,7 +47,7 @@ def interruptible(finish: Finish) -> Callable[[], None]:
             finish(stop=False)
         except KeyboardInterrupt:
             with suppress(KeyboardInterrupt):
-                print("interrupted: stopping the remaining calls", file=sys.stderr)
+                show("interrupted: stopping the remaining calls")
                 finish(stop=True)
             # CPython exits with SIGINT if a KeyboardInterrupt has escaped from code run by `exec`.
             with suppress(KeyboardInterrupt):

@@ -6,7 +6,6 @@ import io
 import os
 import re
 import sys
-import warnings
 import zipfile
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -19,6 +18,7 @@ from typing import Final
 
 from packaging.requirements import Requirement
 
+from noria.primitives.voice import warn
 from noria.work.capture.archive import MAX_FUNCTION_BYTES
 from noria.work.capture.origins import attribute_of, is_own_package
 from noria.work.distributions import COMPILED, declared_by, is_for_mac, normalised, parse, parse_all, required
@@ -76,11 +76,10 @@ def bundle(names: Iterable[str], guest: GuestModules) -> Bundle:
             f"package {min(refused)}", "it has compiled modules", "name only pure Python packages", ""
         )
     if left_out:
-        warnings.warn(
+        warn(
             f"requirements with compiled modules are not sent, so a call that imports one fails: "
             f"{', '.join(sorted(left_out))}",
             ImportNotSent,
-            stacklevel=1,
         )
     available = guest.packages.union(sent, sys.stdlib_module_names)
     _warn_of_plugins({name: sent[name] for name in named & sent.keys()}, available)
@@ -98,7 +97,7 @@ def _warn_of_plugins(named: dict[str, dict[str, Path]], available: frozenset[str
     # Code may also compute the name of its own group, or import it.
     own = tuple(f"{name}." for name in named if readers)
     if missing := [one for one in unsent if one.group.encode() in texts or one.group.startswith(own)]:
-        warnings.warn(missing_plugins(missing), ImportNotSent, stacklevel=1)
+        warn(missing_plugins(missing), ImportNotSent)
 
 
 @lru_cache(maxsize=256)

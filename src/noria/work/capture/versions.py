@@ -10,7 +10,6 @@ import ast
 import io
 import re
 import sys
-import warnings
 import zipfile
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
@@ -18,6 +17,7 @@ from functools import cache, lru_cache
 from typing import Final
 
 from noria.primitives.syntax import parse_quietly
+from noria.primitives.voice import warn
 from noria.work.capture.origins import science_packages
 
 SANDBOX_PYTHON: Final = (3, 15)
@@ -291,7 +291,7 @@ class VersionReport:
     def add(self, pairs: frozenset[VersionPair]) -> None:
         """Warn of the new ones. If a filter makes that an error, it refuses each later call too."""
         for text in version_warnings(pairs - self.pairs, self._alternative):
-            warnings.warn(text, LibraryVersionDiffers, stacklevel=1)
+            warn(text, LibraryVersionDiffers)
         self.pairs |= pairs
 
     def lines(self) -> list[str]:

@@ -12,12 +12,12 @@ from __future__ import annotations
 import marshal
 import pickle
 import re
-import warnings
 import zlib
 from functools import cache
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.voice import warn
 from noria.work.capture.recipes import guest_function
 from noria.work.guest import container
 from noria.work.preludes.bytecode import GUESTS, call_steps, pickled
@@ -54,11 +54,10 @@ def patch_steps(first: int = 0, *, then: bytes = b"") -> tuple[container.Step, .
 def warn_if_unpatched(archive: bytes) -> None:
     """Warn if a prebuilt input for the scientific runtime lacks this version's patches."""
     if packed_modules() not in archive:
-        warnings.warn(
+        warn(
             "this input lacks the patches of python-science, so integers may overflow without notice: "
             "build it with capture(function, SCIENCE), or pass the function to an executor",
             SandboxWarning,
-            stacklevel=1,
         )
 
 

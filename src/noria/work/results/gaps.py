@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-import logging
 import re
 import sys
 from contextlib import suppress
-from functools import cache
 from importlib.machinery import PathFinder
 from typing import Final
 
+from noria.primitives.voice import LOGGER, Once
+
 GAP: Final = "gap: "
-LOGGER: Final = logging.getLogger("noria.jobs")
+REPEATS: Final = (
+    "The calls draw random numbers, and a second run of this program repeats them. For new samples, "
+    "give Pool or joblib's parallel_config another seed= in each run, such as seed=time.time_ns()."
+)
+_ONCE: Final = Once()
 NATIVE: Final = "use NativeExecutor or Pool(native=True)"
 PILLOW_FRAME: Final = r'\.zip/PIL/Image\.py", line \d{1,9}, in '
 """Only the runtime keeps its libraries in an archive, so a native call's traceback does not match."""
@@ -68,7 +72,9 @@ def warning_of_gap(notice: str) -> str:
                 f'pass kind="stable" to get the same order everywhere [used by {place}]'
             )
         case ["draw", *_]:
-            _tell_of_repeats()
+            # This is no warning: the results are right, and a filter must not turn them into errors.
+            if _ONCE.claim():
+                LOGGER.warning(REPEATS)
             return ""
     return notice
 
@@ -88,12 +94,3 @@ def _is_missing_here(name: str) -> bool:
     """Return whether this interpreter would raise the same error. A miner's word imports nothing."""
     module, _, attribute = name.partition(".")
     return module in sys.modules and attribute not in dir(sys.modules[module])
-
-
-@cache
-def _tell_of_repeats() -> None:
-    # This is only printed: the results are right, and a filter must not turn them into errors.
-    LOGGER.warning(
-        "The calls draw random numbers, and a second run of this program repeats them. For new samples, "
-        "give Pool or joblib's parallel_config another seed= in each run, such as seed=time.time_ns()."
-    )

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 import sys
-import warnings
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from noria.primitives.voice import Once, warn
 from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
@@ -93,17 +93,16 @@ class UnsentState:
 
     def listener(self) -> Callable[[str], None]:
         """Return a function that warns of the misses in one unit's notices, if the script has them."""
-        heard: set[str] = set()
+        heard = Once(NOTICES_MAX)
 
-        def warn(notice: str) -> None:
+        def hear(notice: str) -> None:
             if notice.startswith(CHANGED) and self.on_change is not None:
                 self.on_change(notice.removeprefix(CHANGED))
-            elif notice not in heard and len(heard) < NOTICES_MAX:
-                heard.add(notice)
+            elif heard.claim(notice):
                 for text in self._texts(notice):
-                    warnings.warn(text, SandboxWarning, stacklevel=1)
+                    warn(text, SandboxWarning)
 
-        return warn
+        return hear
 
     def explain(
         self, error: Exception, notices: list[str], message: str = "", traceback: str = ""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
 from typing import Final
 
+from noria.primitives.voice import warn
 from noria.work.guest.decoder import MalformedValue
 from noria.work.results.doubts import CastsDoubt
 from noria.work.results.gaps import GAP, warning_of_gap
@@ -29,9 +29,9 @@ def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -
     for notice in (*first, *second, *third):
         if notice.startswith(GAP):
             if text := warning_of_gap(notice):
-                warnings.warn(text, SandboxWarning, stacklevel=1)
+                warn(text, SandboxWarning)
         elif not notice.startswith(MISSED):
-            warnings.warn(notice, SandboxWarning, stacklevel=1)
+            warn(notice, SandboxWarning)
         elif on_miss is not None:
             on_miss(notice)
     return data

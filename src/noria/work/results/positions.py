@@ -8,7 +8,6 @@ patterns of `science_patches.intent`, because the search would cost a unit much 
 from __future__ import annotations
 
 import sys
-import warnings
 from collections import deque
 from collections.abc import Callable, Collection
 from enum import Enum
@@ -16,6 +15,7 @@ from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any, Final
 
+from noria.primitives.voice import warn
 from noria.work.functions import SCIENCE, Call
 from noria.work.preludes.patch_code import packed_modules
 from noria.work.results.notices import SandboxWarning
@@ -45,7 +45,7 @@ def positions_finisher(name: str, call: Call) -> Callable[[Any, bytes], Any]:
 
         value = _changed(value, change, classes)
         if found and not widens:
-            warnings.warn(f"{AMBIGUOUS} [returned by {name}]", SandboxWarning, stacklevel=1)
+            warn(f"{AMBIGUOUS} [returned by {name}]", SandboxWarning)
         return value
 
     return finish

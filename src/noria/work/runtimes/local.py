@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import wait
@@ -17,6 +16,7 @@ from noria._core import CacheFailure, MachineFailure, Sandbox
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.disk.file_lock import wait_for_lock
 from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.voice import show
 from noria.work.folders import compiled_folder, runtimes_folder
 from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_hash, pinned
 from noria.work.runtimes.download import download
@@ -116,7 +116,7 @@ def ensure_installed(name: str = "python") -> Runtime:
         notice = f"reinstalling the damaged {name} runtime in {runtimes_folder()}"
     if name == SCIENCE:
         notice += ": this takes 3 GB of memory and 2 to 4 minutes, or longer on a busy machine"
-    print(notice, file=sys.stderr, flush=True)
+    show(notice)
     with stderr_progress() as progress:
         return install(name, progress=progress)
 
@@ -129,7 +129,7 @@ def install_or_warn(consequence: str, name: str = "python") -> Runtime | None:
     try:
         return ensure_installed(name)
     except (RuntimeProblem, CacheFailure, MachineFailure) as error:
-        print(f"warning: without the {name} runtime, {consequence}: {error}", file=sys.stderr, flush=True)
+        show(f"warning: without the {name} runtime, {consequence}: {error}")
         return None
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from noria.primitives.global_generators import prepare_rich
+from noria.primitives.voice import Once, show
 
 Progress = Callable[[str, float], None]
 """A callback that receives the current stage and its completed fraction: 0 to 1, or negative if unknown."""
@@ -14,11 +15,10 @@ Progress = Callable[[str, float], None]
 
 def line_progress(write: Callable[[str], None]) -> Progress:
     """Return a callback that writes one line per stage."""
-    written: set[str] = set()
+    written = Once()
 
     def write_stage(stage: str, fraction: float) -> None:
-        if stage not in written:
-            written.add(stage)
+        if written.claim(stage):
             write(stage)
 
     return write_stage
@@ -28,7 +28,7 @@ def line_progress(write: Callable[[str], None]) -> Progress:
 def stderr_progress() -> Iterator[Progress]:
     """Yield a callback that draws a bar on a terminal, and otherwise prints one line per stage."""
     if not sys.stderr.isatty():
-        yield line_progress(lambda stage: print(stage, file=sys.stderr, flush=True))
+        yield line_progress(show)
         return
     prepare_rich()
     from rich.console import Console

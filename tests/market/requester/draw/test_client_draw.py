@@ -22,9 +22,9 @@ from noria.market.requester.errors import JobStalled, MinersUnreachable, NoMiner
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
-from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.tickets import HOLDERS_MAX, TICKETS_PER_DISCARD
+from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.market.requester.status import explain
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import PEER_TOO_OLD
@@ -35,6 +35,7 @@ from tests.market.chains import EngineAccess
 from tests.market.requester import fakes
 from tests.market.requester.fakes import PREVIOUS, PRICE, TOO_OLD, FakeMiner, FakeNetwork, TrackedUnit
 from tests.market.requester.old_miners import named  # noqa: F401
+from tests.market.requester.sinks import sink_for
 from tests.virtual_time import run_virtually
 
 FUNDED_MINERS = 6
@@ -124,7 +125,7 @@ class World:
             self.network,
             await self.config(**options),
             local_runs=fakes.TruthfulRuns(),
-            notices=JobNotices(miners=self.warnings.append),
+            warn=sink_for({NetworkTrouble: self.warnings}),
             clock=asyncio.get_running_loop().time,
         )
         unit = TrackedUnit(b"input")

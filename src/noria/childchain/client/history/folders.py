@@ -17,6 +17,7 @@ from typing import Final
 from noria.childchain.client.names import KnownChild, child_folder
 from noria.childchain.replica.store import store_errors
 from noria.primitives.disk.file_lock import try_lock
+from noria.primitives.voice import Once
 
 DATABASE: Final = "history.sqlite"
 STORE: Final = "chain"
@@ -62,13 +63,12 @@ async def taking_turns(folder: Path, announce: Callable[[], None]) -> AsyncItera
     with lock:
         began = moved = time.monotonic()
         seen = None
-        is_announced = False
+        once = Once()
         while not try_lock(lock) and time.monotonic() < moved + STALLED_SECONDS:
             if (changed := _last_change(folder)) != seen:
                 seen = changed
                 moved = time.monotonic()
-            if not is_announced and time.monotonic() > began + PATIENT_SECONDS:
-                is_announced = True
+            if time.monotonic() > began + PATIENT_SECONDS and once.claim():
                 announce()
             await asyncio.sleep(POLL_SECONDS)
         yield

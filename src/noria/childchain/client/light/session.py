@@ -27,6 +27,7 @@ from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
+from noria.primitives.voice import Once
 
 CATCH_UP_SECONDS: Final = 10.0
 """How long nodes are asked again. An honest one needs a few seconds to check a batch that is new."""
@@ -61,7 +62,7 @@ class LightSession(BaseSession):
         super().__init__(access, child, key, report, clock, ask, wanted)
         self._resources = AsyncExitStack()
         self._rebuilt: Session | None = None
-        self._has_warned = False
+        self._once = Once()
 
     async def __aenter__(self) -> Self:
         await self.sync()
@@ -121,8 +122,7 @@ class LightSession(BaseSession):
 
     def warn_of_blindness(self) -> None:
         """Say once what the user gives up."""
-        if not self._has_warned:
-            self._has_warned = True
+        if self._once.claim():
             doubt = (
                 f"this skips the blocks of {self.child.label}, so it cannot notice or challenge a false "
                 f"batch, which could take the money; {self.command('status')} checks recent batches"

@@ -16,10 +16,11 @@ from pathlib import Path
 from noria.client.files.delivery.backups import Backups, digest_of, guarded, is_open_for_writing
 from noria.client.files.delivery.differences import EXECUTABLE, NEEDED, OTHER_NAME, PROTECTED, TWICE
 from noria.client.files.inputs.snapshot import steps_of
-from noria.client.files.output import expanded, say
+from noria.client.files.output import expanded
 from noria.client.files.places import WrittenPlaces
 from noria.client.files.report import FolderChanges
 from noria.client.files.spellings import folded
+from noria.primitives.voice import tell
 
 
 class ChangeWriter:
@@ -154,7 +155,7 @@ class ChangeWriter:
         if count := len(self._removed):
             name, backup = min(self._removed.items())
             more = f" and {count - 1:,} more, which {self._backups.journal} lists" if count > 1 else ""
-            say(f"calls have removed {name!r}{more}. Its content is in {backup}")
+            tell(f"calls have removed {name!r}{more}. Its content is in {backup}")
         self._removed.clear()
 
     def _plain(self, names: Iterable[str], own: Collection[str] = ()) -> list[str]:

@@ -10,7 +10,6 @@ import glob
 import posixpath
 import re
 import threading
-import warnings
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
@@ -26,13 +25,13 @@ from noria.client.files.diagnostics.alias_checks import alias_problem, parameter
 from noria.client.files.diagnostics.missing import RESPELL, SYSTEM, MissingFileSearch
 from noria.client.files.errors import FileNotSent, FileNotWritten
 from noria.client.files.inputs.absolute_names import UNLINKED, CurrentFolder
-from noria.client.files.output import say
 from noria.client.files.outside import UNREACHED
 from noria.client.files.places import WrittenPlaces, paths_of, versions_in
 from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import Review
 from noria.client.survey import is_own, survey
+from noria.primitives.voice import Once, tell, warn
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
 from noria.work.results.doubts import DoubtWatch
@@ -100,7 +99,7 @@ class Lookups:
         self._code_folders = CodeFolders(current_folders())
         self._checked: Counter[Hashable] = Counter()
         self._listed: Counter[Hashable] = Counter()
-        self._warned: set[tuple[Hashable, object]] = set()
+        self._warned = Once()
         self._code_roots: dict[str, None] = {}
         self._written: dict[str, None] = {}
         self._lock = threading.Lock()
@@ -146,7 +145,7 @@ class Lookups:
                     found, renaming, parameters_of(function, positional, named)
                 )
             for category, text in self._news(name, kind, problems).items():
-                warnings.warn(text, category, stacklevel=1)
+                warn(text, category)
         return self.review_of(name, kind, source, renaming)
 
     def note_code(self, file: Path, depth: int = 0) -> None:
@@ -189,9 +188,8 @@ class Lookups:
     def _tell_of_removal(self, kind: Hashable, sent: Folder, report: FileReport, *, has_missed: bool) -> None:
         reason = DOUBTED if has_missed or self._watch.has_doubts else REMOVED
         for path in (one.rstrip("/") for one in report.removed):
-            if (kind, REMOVED) not in self._warned and (path in paths_of(sent) or path in versions_in(sent)):
-                self._warned.add((kind, REMOVED))
-                say(f"{path!r} stays on this machine: {reason}")
+            if (path in paths_of(sent) or path in versions_in(sent)) and self._warned.claim((kind, REMOVED)):
+                tell(f"{path!r} stays on this machine: {reason}")
 
     def _missed(
         self,
@@ -251,13 +249,11 @@ class Lookups:
     def _news(
         self, name: str, kind: Hashable, problems: Mapping[type[Warning], str]
     ) -> dict[type[Warning], str]:
-        new = {
+        return {
             one: f"{name} {text}"
             for one, text in problems.items()
-            if text and (kind, one) not in self._warned
+            if text and self._warned.claim((kind, one))
         }
-        self._warned.update((kind, category) for category in new)
-        return new
 
 
 def _is_below_current(folder: Path) -> bool:

@@ -23,6 +23,7 @@ from typing import Final
 from noria.client.files.diagnostics import hdf5_reader
 from noria.client.files.inputs.hashing import KNOWN_MAX, Version
 from noria.client.files.inputs.trees import LocalFile
+from noria.primitives.voice import tell
 
 HDF5_SIGNATURE: Final = b"\x89HDF\r\n\x1a\n"
 HDF5_OFFSETS: Final = (0, 512, 1024, 2048, 4096)
@@ -41,11 +42,10 @@ SIDECARS: Final = {
 class FileReferenceChecker:
     """Finds files that a sent HDF5 or GDAL file needs, but that its call does not get. Thread-safe.
 
-    One serves all calls of an executor. `say` prints a line.
+    One serves all calls of an executor.
     """
 
-    def __init__(self, say: Callable[[str], None]) -> None:
-        self._say = say
+    def __init__(self) -> None:
         self._lock = threading.Lock()
         self._known: dict[Version, list[str]] = {}
         self._reader: subprocess.Popen[str] | None = None
@@ -108,12 +108,12 @@ class FileReferenceChecker:
         except (OSError, ValueError):
             self._has_failed = True
             self._end_reader()
-            self._say("HDF5 files are not checked for references to other files: that needs a working h5py")
+            tell("HDF5 files are not checked for references to other files: that needs a working h5py")
             return []
         finally:
             limit.cancel()
         if answer is None:
-            self._say(f"h5py cannot read {path!r}, so it is not checked for references to other files")
+            tell(f"h5py cannot read {path!r}, so it is not checked for references to other files")
         return answer or []
 
     def _start_reader(self) -> subprocess.Popen[str]:

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from noria.client.files.errors import FileNotWritten
-from noria.client.files.output import Content, say
+from noria.client.files.output import Content
 from noria.client.files.places import WrittenPlaces, places_for, writes_option
-from noria.client.job.warnings import warn_of_job
+from noria.primitives.voice import Once, tell, warn
 
 
 class UnsavedFileNotices:
@@ -16,25 +16,22 @@ class UnsavedFileNotices:
 
     def __init__(self, places: WrittenPlaces | None) -> None:
         self._places = places
-        self._has_mentioned = self._has_discarded = self._has_noted = False
+        self._once = Once()
 
     def note_scratch(self, path: Path) -> None:
         """Say that a call discards what it writes to this missing path."""
-        if not self._has_noted:
-            self._has_noted = True
-            say(f"{str(path)!r} does not exist, and lies in the call's scratch space, which is discarded")
+        if self._once.claim("scratch"):
+            tell(f"{str(path)!r} does not exist, and lies in the call's scratch space, which is discarded")
 
     def mention(self, files: Mapping[str, Content], _unit: bytes) -> None:
         """Say that a call's files are only in its future."""
-        if not self._has_mentioned:
-            self._has_mentioned = True
-            say(f"written files such as {min(files)!r} are only in future.files; {self._remedy(files)}")
+        if self._once.claim("future"):
+            tell(f"written files such as {min(files)!r} are only in future.files; {self._remedy(files)}")
 
     def discard(self, files: Mapping[str, Content], _unit: bytes) -> None:
         """Warn that the files of a call without a future are lost."""
-        if not self._has_discarded:
-            self._has_discarded = True
-            warn_of_job(
+        if self._once.claim("discarded"):
+            warn(
                 f"the files that the calls write, such as {min(files)!r}, are discarded: "
                 f"{self._remedy(files)}, or write temporary files with tempfile",
                 FileNotWritten,

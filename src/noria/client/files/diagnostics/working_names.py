@@ -14,8 +14,9 @@ from functools import cache
 from itertools import islice
 from typing import Final
 
-from noria.client.files.output import Content, say, streamed
+from noria.client.files.output import Content, streamed
 from noria.client.files.renaming import JAIL_FOLDER, Renaming
+from noria.primitives.voice import Once, tell
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import Folder
 from noria.work.results.decoder import strings_through
@@ -36,7 +37,7 @@ class WorkingNameSearch:
     `sent` has the call's files. The executor says the sentence once, and notes that in `told`.
     """
 
-    def __init__(self, folder: str, sent: Folder, renaming: Renaming, told: set[object]) -> None:
+    def __init__(self, folder: str, sent: Folder, renaming: Renaming, told: Once) -> None:
         self._folder = folder
         self._sent = sent
         self._renaming = renaming
@@ -72,10 +73,9 @@ class WorkingNameSearch:
         own: set[str] | None = None
         for what, names in self._findings(files):
             own = self._own_names(files) if own is None else own
-            if name := self._first_own(names, own):
-                self._told.add(ONLY_IN_CALL)
+            if (name := self._first_own(names, own)) and self._told.claim(ONLY_IN_CALL):
                 calls = "the executor" if self._folder == str(JAIL_FOLDER) else "a native executor"
-                say(ONLY_IN_CALL.format(what=what, name=name, folder=self._folder or "/", calls=calls))
+                tell(ONLY_IN_CALL.format(what=what, name=name, folder=self._folder or "/", calls=calls))
                 return
 
     def _findings(self, files: Mapping[str, Content]) -> Iterator[tuple[str, list[str]]]:

@@ -22,8 +22,8 @@ from noria.client.files.hub.torch_cache import (
 from noria.client.files.inputs.hashing import Version
 from noria.client.files.inputs.snapshot import OnReading, hash_trees, source_of
 from noria.client.files.inputs.trees import LocalFile, Tree, amount_of, check_size, scan
-from noria.client.files.output import say
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import LOGGER
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource, version_digest
 
@@ -120,7 +120,7 @@ class NamedModels:
         digests = {model: _digest(tree, whole) for model, tree in trees.items()}
         for model, tree in trees.items():
             if self._latest is None or self._latest[2].digests[model] != digests[model]:
-                say(f"the calls get {str(model)!r} ({amount_of([tree])})")
+                LOGGER.info("the calls get %r (%s)", str(model), amount_of([tree]))
         revisions = {revision for listing in listings.values() for revision, _ in listing.values()}
         source = source_of({FOLDER: whole}, self._bytes_max)
         return SentModels(source, digests, sorted(revisions), self._bytes_max)

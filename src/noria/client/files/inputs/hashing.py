@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from noria.client.files.errors import FileChanged, refusal
-from noria.client.job.warnings import warn_without_raising
 from noria.primitives.internet.credentials import credential_in
+from noria.primitives.voice import warn
 from noria.work.files.manifest import CHUNK_BYTES, Folder
 from noria.work.units.ids import BlobId, blob_id
 
@@ -134,10 +134,11 @@ def _hash_chunks(
 
 def _warn_of_credential(path: str, start: bytes) -> None:
     if kind := credential_in(start[:SEARCHED_BYTES]):
-        warn_without_raising(
+        warn(
             f"{path!r} seems to hold {kind}, and whoever runs a call can read its files: leave the file out, "
             "and replace the secret if it has reached miners that you do not trust",
             RuntimeWarning,
+            may_raise=False,
         )
 
 

@@ -34,7 +34,7 @@ from noria.client.providers.light.reads import ProvenReads
 from noria.client.providers.light.tracker import ChainTracker
 from noria.client.providers.light.transactions import Transactions
 from noria.client.providers.node_errors import CallFailed
-from noria.client.providers.rpc_access import LOGGER, ChainFacts
+from noria.client.providers.rpc_access import ChainFacts
 from noria.consensus.parameters import weight_rules
 from noria.execution.fees import DEFAULT_TIP, capped_tip
 from noria.execution.spec.forks import SCIENCE
@@ -49,6 +49,7 @@ from noria.network.transport import Transport, TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_ADDRESS, Address, Hash32, Wei
+from noria.primitives.voice import LOGGER
 from noria.work.runtimes import NAMES, pinned
 
 REMOVED: Final = 4444

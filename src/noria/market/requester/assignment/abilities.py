@@ -6,7 +6,6 @@ in `MinerAbilities`, until the miners that lack it are too old themselves.
 
 from __future__ import annotations
 
-import logging
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,13 +13,13 @@ from noria.market.messages import WELCOME_VERSION, Welcome
 from noria.market.requester.machine_names import machine_name
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
+from noria.primitives.voice import LOGGER, Once
 
 NAMED_MAX: Final = 8
 """Most old miners that one process names in its log. A search on a public network may meet hundreds."""
 
-LOGGER: Final = logging.getLogger("noria.jobs")
 
-_named: set[Address] = set()
+_NAMED: Final = Once(NAMED_MAX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +52,5 @@ class MinerAbilities:
 
 def name_old_miner(miner: Address) -> None:
     """Tell the user that a miner is too old, once, because searches and jobs meet it again and again."""
-    if miner not in _named and len(_named) < NAMED_MAX:
-        _named.add(miner)
+    if _NAMED.claim(miner):
         LOGGER.warning("miner %s gets no calls, because it %s", machine_name(miner), PEER_TOO_OLD)

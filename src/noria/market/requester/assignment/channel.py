@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Container, Iterable
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
@@ -32,6 +31,7 @@ from noria.market.requester.verification.claim_checks import Claimant, InvalidCl
 from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import PEER_TOO_OLD
+from noria.primitives.voice import LOGGER, Once
 from noria.work.files.manifest import Folder
 from noria.work.units.receipts import Receipt
 
@@ -49,7 +49,6 @@ REASON_LENGTH: Final = 500
 PROOFS_MAX: Final = 4
 """Most open requests for proofs of outputs."""
 
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 Poll = TypeVar("Poll", bound=Collect)
 
@@ -168,7 +167,7 @@ class MinerChannel:
         self.answered_at = clock()
         self.receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
         self.to_acknowledge: set[int] = set()
-        self._has_owners_words = False
+        self._once = Once()
         self.sent_total = 0
         self.earlier: EarlierWork | None = None
         self.has_orders = asyncio.Event()
@@ -388,8 +387,7 @@ class MinerChannel:
         self.receipts.acknowledge(poll.approvals)
         for failure in answer.failures:
             # The units may succeed elsewhere, and no error would then explain the lost time.
-            if failure.reason == OWNER_ENDED and not self._has_owners_words:
-                self._has_owners_words = True
+            if failure.reason == OWNER_ENDED and self._once.claim(OWNER_ENDED):
                 words = plain_text(failure.message, REASON_LENGTH)
                 miner = machine_name(self.claimant.miner)
                 LOGGER.warning("job %s has lost its calls on miner %s: %s", self.terms.job, miner, words)

@@ -29,6 +29,7 @@ from noria.market.requester.errors import NoEnclave, plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
+from noria.primitives.voice import Once
 from noria.work.runtimes import SCIENCE, pinned
 from noria.work.units.ids import ProgramId
 
@@ -151,7 +152,7 @@ class EnclaveSearch:
                 queue.append(each)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + STARTING_SECONDS
-        has_warned = False
+        once = Once()
         while True:
             await self._consider(queue, choice)
             if len(choice.platforms) >= replicas:
@@ -159,9 +160,8 @@ class EnclaveSearch:
             queue = [each for each in queue if choice.is_starting(each.miner)]
             if len(choice.platforms) + len(queue) < replicas or loop.time() >= deadline:
                 raise NoEnclave(choice.explain())
-            if not has_warned:
+            if once.claim():
                 miner = queue[0].miner
-                has_warned = True
                 self._warn(f"waiting for the enclave of {machine_name(miner)}: {choice.rejected[miner]}")
             await asyncio.sleep(RETRY_SECONDS)
 

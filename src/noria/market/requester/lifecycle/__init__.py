@@ -17,6 +17,8 @@ command that closes a job whose process has gone.
 4. `parking` holds what an adopter needs. `ending` closes a job that no process runs, which `owner` detects.
    `unlocking` closes lingering jobs whose money a payment needs.
 
+`warnings` has the classes of what a job reports on the way.
+
 Invariants:
 
 - The requester and the session key identify a job. A reorganisation can change its number.

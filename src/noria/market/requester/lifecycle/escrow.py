@@ -31,6 +31,7 @@ from noria.market.requester.lifecycle.patience import Patience
 from noria.market.requester.lifecycle.tracker import JobTracker
 from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.amounts import exact_amount
+from noria.primitives.voice import Once
 
 GRANT_SECONDS: Final = 60.0
 """How long a user's top-up in a group waits for its block. The executor's call gives up after twice this."""
@@ -77,7 +78,7 @@ class JobEscrow:
         self._tracker = tracker
         self._writer = writer
         self._warn = warn
-        self._has_warned = False
+        self._once = Once()
         self._unconfirmed = 0
         self._accepts_direct_top_ups = True
         self._first_number = 0
@@ -163,8 +164,7 @@ class JobEscrow:
             assignment.signed = assignment.earlier + signed
             stranded -= signed
         self._budget.stranded = stranded
-        if stranded and not self._has_warned:
-            self._has_warned = True
+        if stranded and self._once.claim():
             self._warn(
                 f"a reorganisation has changed the job. Miners may still collect {exact_amount(stranded)} "
                 "that it had promised before, so the budget counts that"

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import replace
@@ -33,13 +32,19 @@ from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.client_draw import ClientDraw
 from noria.market.requester.lifecycle.draw import ContractDraw
 from noria.market.requester.lifecycle.escrow import JobEscrow
-from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.opening import JobOpener
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.resting import JobRest
 from noria.market.requester.lifecycle.roster import AssignmentRoster
 from noria.market.requester.lifecycle.top_ups import AutomaticTopUps
 from noria.market.requester.lifecycle.tracker import NODE_RETRY_SECONDS, JobTracker
+from noria.market.requester.lifecycle.warnings import (
+    BudgetRunsOut,
+    MachineTrouble,
+    NetworkTrouble,
+    WarningSink,
+    of_kind,
+)
 from noria.market.requester.lifecycle.workload import A, JobWorkload
 from noria.market.requester.status import JobView
 from noria.market.requester.vouchers import VoucherLedger
@@ -47,6 +52,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks, race
 from noria.primitives.types import Wei
+from noria.primitives.voice import LOGGER
 
 HEAD_SECONDS: Final = 5.0
 """The job reads the chain after each block, and after this time without one."""
@@ -65,8 +71,6 @@ A drawn miner can make it revert twice: once without a visible change of its ter
 change, for which it is removed.
 """
 
-LOGGER: Final = logging.getLogger("noria.jobs")
-
 
 class JobLifecycle(Generic[A]):
     """One job on the chain and in the journal. It knows no units, and belongs to one event loop.
@@ -83,7 +87,7 @@ class JobLifecycle(Generic[A]):
         The job's terms and key. The attribute gets its tickets before the job opens.
     journal
         Stores the job and its receipts; None to store nothing.
-    notices
+    warn
         Receives the warnings.
     clock
         Returns monotonic time in seconds.
@@ -110,13 +114,14 @@ class JobLifecycle(Generic[A]):
         config: JobConfig,
         *,
         journal: JobJournal | None,
-        notices: JobNotices,
+        warn: WarningSink,
         clock: Callable[[], float],
         is_idle: Callable[[], bool] = bool,
     ) -> None:
         self.chain = chain
         self.config = config
         self.clock = clock
+        self.warn = warn
         self.state = "new"
         self.problem = ""
         self.ended = asyncio.Event()
@@ -125,7 +130,7 @@ class JobLifecycle(Generic[A]):
         self.budget = JobBudget(total=config.plan.budget)
         # A group's job may have to open again at any time.
         self.vouchers = VoucherLedger(has_one_opening=not is_in_group(chain.access))
-        self.writer = JournalWriter(journal, config, chain.requester, clock, notices.machine)
+        self.writer = JournalWriter(journal, config, chain.requester, clock, of_kind(warn, MachineTrouble))
         self.tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
         self.roster = AssignmentRoster(
             workload,
@@ -138,21 +143,23 @@ class JobLifecycle(Generic[A]):
             tasks=self.tasks,
             clock=clock,
         )
+        warn_of_budget = of_kind(warn, BudgetRunsOut)
         self.top_ups = AutomaticTopUps(
-            config, self.budget, chain, self._top_up_automatically, notices.budget, clock
+            config, self.budget, chain, self._top_up_automatically, warn_of_budget, clock
         )
         self._is_idle = is_idle
         self._workload = workload
-        self._notices = notices
         self._draw = ContractDraw(chain, self.tasks)
         self._client_draw: ClientDraw | None = None
         if config.draw is not None:
-            self._client_draw = ClientDraw(chain.access, transport, config, notices.miners, clock)
+            self._client_draw = ClientDraw(
+                chain.access, transport, config, of_kind(warn, NetworkTrouble), clock
+            )
         self._tracker = JobTracker(chain, config, self.roster)
         self._rest = JobRest(self.roster.current, lambda: is_idle() and self.is_at_rest)
-        self._opener = JobOpener(chain, config, self._tracker, self.writer, self.ended, notices.budget)
+        self._opener = JobOpener(chain, config, self._tracker, self.writer, self.ended, warn_of_budget)
         self.escrow = JobEscrow(
-            chain, config, self.budget, self.vouchers, self._tracker, self.writer, notices.budget
+            chain, config, self.budget, self.vouchers, self._tracker, self.writer, warn_of_budget
         )
         self._is_lost = asyncio.Event()
         self._was_missing = False
@@ -282,7 +289,7 @@ class JobLifecycle(Generic[A]):
             if self._tracker.is_overdue and is_in_group(self.chain.access):
                 self._is_lost.set()
             if not self.config.tops_up and self.budget.should_warn():
-                self._notices.budget(self.budget.warning())
+                self.warn(self.budget.warning(), BudgetRunsOut)
             self.writer.write(self._workload.view)
             await asyncio.sleep(seconds)
         raise JobClosed("another process cancelled the job (`noria job cancel`)")
@@ -643,9 +650,10 @@ class JobLifecycle(Generic[A]):
 
     def _report_duplicate(self, number: int) -> None:
         if promised := self.vouchers.under(number):
-            self._notices.miners(
+            self.warn(
                 f"a reorganisation has opened the job twice. Its miners may collect up to "
-                f"{exact_amount(promised)} in job {number}, which the reported cost includes"
+                f"{exact_amount(promised)} in job {number}, which the reported cost includes",
+                NetworkTrouble,
             )
 
     async def _read_closed_job(self) -> None:

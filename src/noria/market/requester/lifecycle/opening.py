@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -30,6 +29,7 @@ from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.patience import Patience
 from noria.market.requester.lifecycle.tracker import JobTracker
 from noria.primitives.addresses import checksum_address
+from noria.primitives.voice import LOGGER
 
 LOST_OPENINGS_MAX: Final = 3
 """Most repetitions of an opening that a group has lost. A node that hides jobs can lock no more budgets."""
@@ -38,8 +38,6 @@ FIRST_OPENING_SECONDS: Final = 900.0
 REFUSED_SECONDS: Final = 60.0
 """How long an opening outlasts refusals. Other transactions hold its money or its nonce for less time."""
 AWAITS_OPENING: Final = "calls wait, and the job keeps trying to open"
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class JobOpener:

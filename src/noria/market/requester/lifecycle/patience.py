@@ -16,6 +16,7 @@ from noria.bindings.access import ChainAccessError, Head
 from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.primitives.concurrency.background import loop_time, race
+from noria.primitives.voice import Once
 
 RETRY_SECONDS: Final = 5.0
 """The first pause after a failure."""
@@ -88,7 +89,7 @@ class Patience:
         self._message = message
         self._quiet_failures = quiet_failures
         self._gives_up = gives_up
-        self._has_warned = False
+        self._once = Once()
         self._failures = 0
         self._failing_since: dict[type[Exception], float] = {}
         self._pause_seconds = 0.0
@@ -141,8 +142,7 @@ class Patience:
     def _note_failure(self, error: Exception) -> None:
         self.problem = f"{self._message}: {error}"
         self._failures += 1
-        if self._failures > self._quiet_failures and not self._has_warned:
-            self._has_warned = True
+        if self._failures > self._quiet_failures and self._once.claim():
             self._warn(self.problem)
 
     def _forget_failures(self) -> None:

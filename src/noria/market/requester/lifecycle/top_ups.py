@@ -20,6 +20,7 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.lifecycle.patience import RETRY_SECONDS, Patience, next_pause
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import NOR
+from noria.primitives.voice import Once
 
 RESERVE_WEI_MAX: Final = 80_000 * NOR
 """The reserve equals what the job has spent, up to this. Half of it pays 64 cores through a night."""
@@ -80,7 +81,7 @@ class AutomaticTopUps:
         self._refusal = ""
         self._refused_at = 0.0
         self._pause_seconds = 0.0
-        self._has_warned = False
+        self._once = Once()
 
     @property
     def problem(self) -> str:
@@ -168,6 +169,5 @@ class AutomaticTopUps:
         self._pause_seconds = next_pause(self._pause_seconds)
         self._refused_wei = self._attempted_wei
         self._refusal = f"the job cannot top up its budget: {error}"
-        if not self._has_warned:
-            self._has_warned = True
+        if self._once.claim():
             self._warn(f"{self._refusal}. {AFTER_REFUSAL}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -20,13 +19,12 @@ from noria.market.requester.lifecycle.roster import AssignmentRoster
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import loop_time
+from noria.primitives.voice import LOGGER
 
 NODE_RETRY_SECONDS: Final = 1.0
 """Delay before retrying a failed request to the node."""
 MISSING_BLOCKS: Final = 16
 """An adopted job waits this long for its reverted opening, which only the nodes can still send again."""
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class JobTracker:

@@ -8,7 +8,6 @@ the blocks of the earlier ones before it reads the balance.
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
@@ -25,6 +24,7 @@ from noria.market.requester.status import rough_duration
 from noria.primitives.disk.file_lock import release_lock, try_lock
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
+from noria.primitives.voice import LOGGER
 
 CLOSE_BLOCKS_MAX: Final = 64
 """Local networks and groups refund within this many blocks. Elsewhere, a payment cannot wait for a refund."""
@@ -34,8 +34,6 @@ REFUND_SECONDS: Final = 60.0
 """Time for closing jobs and receiving their refunds."""
 BLOCK_SECONDS: Final = 5.0
 TURN_POLL_SECONDS: Final = 0.05
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 def lingered_jobs(account: Address) -> list[StoredJob]:

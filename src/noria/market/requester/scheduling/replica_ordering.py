@@ -22,6 +22,7 @@ from noria.market.requester.transfer.handover import HANDOVERS_MAX
 from noria.market.requester.units import Replica, UnitState, WorkUnit, count_seats
 from noria.market.requester.verification.cover import WITH_FILES, WITH_RUNTIME, CourtLimits
 from noria.market.requester.verification.result_verifier import ResultVerifier
+from noria.primitives.voice import Once
 
 LOOK_AHEAD: Final = 64
 """Maximum number of units with missing replicas to handle in one pass."""
@@ -81,7 +82,7 @@ class ReplicaOrdering:
         self._warn_replicas = warn_replicas
         self._is_paused = is_paused
         self._clock = clock
-        self._reported_exclusions: set[str] = set()
+        self._reported_exclusions = Once()
         self._numbers: dict[int, int] = {}
         self._late: set[int] = set()
 
@@ -167,8 +168,7 @@ class ReplicaOrdering:
         if not (objection := self._court_exclusion(unit, fuel_limit)):
             return False
         state.replicas_min = state.required = 2
-        if objection not in self._reported_exclusions:
-            self._reported_exclusions.add(objection)
+        if self._reported_exclusions.claim(objection):
             self._warn_replicas(
                 f"the court does not judge {objection}, so audits would not deter a lie: two miners run each "
                 "such unit instead, and you pay both"

@@ -7,6 +7,8 @@ from collections import deque
 from collections.abc import Callable, Hashable
 from typing import TYPE_CHECKING, Final
 
+from noria.primitives.voice import Once
+
 if TYPE_CHECKING:
     from noria.market.requester.status import Explanation
 
@@ -43,7 +45,7 @@ class StallTimer:
         self._clock = clock
         self._since = clock()
         self._seen: Hashable = None
-        self._has_notified = False
+        self._once = Once()
 
     @property
     def waited(self) -> float:
@@ -75,10 +77,7 @@ class StallTimer:
 
     def should_notify(self) -> bool:
         """Return True once, when the wait reaches `NOTICE_SECONDS`."""
-        if self._has_notified or self.waited < NOTICE_SECONDS:
-            return False
-        self._has_notified = True
-        return True
+        return self.waited >= NOTICE_SECONDS and self._once.claim()
 
 
 def first_line(explanation: Explanation) -> str:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Container, Coroutine
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 from noria.market.requester.errors import NoAgreement
 from noria.market.requester.fuel_estimation import FuelEstimates
@@ -36,11 +35,10 @@ from noria.market.requester.verification.local_execution import LocalExecution, 
 from noria.market.requester.verification.reruns import Reruns, ReturnedUnit
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Address
+from noria.primitives.voice import LOGGER, Once
 from noria.work.files.source import ChunkUnavailable
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class VerifierEvents(Protocol):
@@ -121,7 +119,7 @@ class ResultVerifier:
         self._keep = keep
         self._warn = warn
         self._clock = clock
-        self._has_warned = False
+        self._once = Once()
         self._accuse = accuse
         self.audits = Audits(audit, table.counts) if audit else None
         # A job with audits reports its corrections itself.
@@ -331,8 +329,7 @@ class ResultVerifier:
 
     def warn_unchecked(self, reason: str) -> None:
         """Warn once that the stated risk of a wrong result no longer holds."""
-        if not self._has_warned:
-            self._has_warned = True
+        if self._once.claim():
             self._warn(f"this machine cannot check results, which now rest on the miners alone: {reason}")
 
     def _on_local_failure(self, state: UnitState) -> None:

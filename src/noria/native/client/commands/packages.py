@@ -9,7 +9,6 @@ from typing import Final
 
 from packaging.specifiers import SpecifierSet
 
-from noria.client.job.warnings import warn_without_raising
 from noria.native.bootstrap.builds import pack_builds
 from noria.native.calls import SENT, Call, CommandPackages
 from noria.native.client.dependencies.requirements import PackageOrigin, PackageResolver, Requirements
@@ -17,6 +16,7 @@ from noria.native.client.functions import PYTHON
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.reports import CallReport
 from noria.native.notes import PACKAGED, UNPACKAGED
+from noria.primitives.voice import Once, warn
 
 WITHOUT_PACKAGES: Final = (
     "{name} ran without the packages that you have named, because its miner or agent is of an older "
@@ -39,7 +39,7 @@ def pinned_versions(resolver: PackageResolver) -> tuple[str, ...]:
     return resolver.assuming((), lambda _module: False).packages
 
 
-def warn_of_missing_packages(name: str, report: CallReport, told: set[object]) -> None:
+def warn_of_missing_packages(name: str, report: CallReport, told: Once) -> None:
     """Warn of each way in which commands have lacked their packages, unless the user was `told` of it."""
     if report.missed(PACKAGED):
         return
@@ -48,9 +48,8 @@ def warn_of_missing_packages(name: str, report: CallReport, told: set[object]) -
     if lacks := report.missed(UNPACKAGED):
         _, version, reason = lacks[0]
         words = OTHER_PYTHON if version else NOT_INSTALLED
-    if words not in told:
-        told.add(words)
-        warn_without_raising(words.format(name=name, version=version, reason=reason), RuntimeWarning)
+    if told.claim(words):
+        warn(words.format(name=name, version=version, reason=reason), RuntimeWarning, may_raise=False)
 
 
 class PackageOption:
@@ -89,16 +88,18 @@ class PackageOption:
             lacking |= {top for top in modules if self._resolver.origin(top) is PackageOrigin.SOURCE}
             lacking |= requirements.source_modules
         if lacking:
-            warn_without_raising(
+            warn(
                 f"commands get only the packages that miners can install, and so not "
                 f"{', '.join(sorted(lacking))}: if a command needs such a module, send it among its files",
                 RuntimeWarning,
+                may_raise=False,
             )
         if self._is_local and (absent := [pin for pin in self._resolver.pins if not _is_installed(pin)]):
-            warn_without_raising(
+            warn(
                 f"a local command gets the packages of this process, which lacks {', '.join(absent)}: "
                 "install that here, or run the command on miners",
                 RuntimeWarning,
+                may_raise=False,
             )
         return requirements
 

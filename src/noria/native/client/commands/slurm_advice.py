@@ -11,11 +11,11 @@ from typing import Final
 
 from noria.client.files.outside import script_name
 from noria.client.files.unit_files import UnitFiles
-from noria.client.job.warnings import warn_without_raising
 from noria.native.calls import Call
 from noria.native.client.commands.sbatch import SlurmRequest, read_request
 from noria.native.jail.folder import WORK
 from noria.primitives.text import one_line
+from noria.primitives.voice import warn
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import ChunkUnavailable
@@ -45,13 +45,12 @@ def warn_of_slurm_scripts(call: Call, files: UnitFiles, *, is_command_line: bool
     paths = dict.fromkeys(sent_name(posixpath.normpath(word)) for word in words)
     named = [small[path] for path in paths if path in small]
     for entry in named[:NAMED_MAX]:
-        if (SlurmLinesIgnored, entry.chunks) in files.told:
+        if not files.told.claim((SlurmLinesIgnored, entry.chunks)):
             continue
-        files.told.add((SlurmLinesIgnored, entry.chunks))
         with suppress(ChunkUnavailable):  # The upload reports a file that has changed.
             script = b"".join(map(files.source.read, entry.chunks)).decode(errors="replace")
             if advice := advice_for(script, call, is_command_line=is_command_line):
-                warn_without_raising(f"{one_line(script_name(entry.path))} {advice}", SlurmLinesIgnored)
+                warn(f"{one_line(script_name(entry.path))} {advice}", SlurmLinesIgnored, may_raise=False)
 
 
 def advice_for(script: str, call: Call, *, is_command_line: bool) -> str:

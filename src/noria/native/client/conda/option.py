@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from noria.client.files.output import expanded, say
+from noria.client.files.output import expanded
 from noria.native.client.conda.lock_files import (
     TITLE,
     LockedEnvironment,
@@ -32,6 +32,7 @@ from noria.native.client.limits import NativeCallOptions
 from noria.native.conda.channels import own_subdir
 from noria.native.conda.locks import SUBDIRS
 from noria.primitives.errors import InvalidOption
+from noria.primitives.voice import tell
 
 CondaOption: TypeAlias = str | os.PathLike[str] | Sequence[str]
 USED: Final = "used-"
@@ -163,11 +164,11 @@ class CondaLocks:
             # A change has been undone. A deleted lock, in contrast, asks for newer packages.
             earlier = self._kept(USED + recipe.digest, target)
             if earlier is not None:
-                say(f"{file.name} is as in an earlier run, so it gets that run's packages again")
+                tell(f"{file.name} is as in an earlier run, so it gets that run's packages again")
         for note in recipe.notes:
-            say(f"{file.name}: {note}")
+            tell(f"{file.name}: {note}")
         if earlier is None and origin is not None:
-            say(f"{file.name} has changed since its lock was made")
+            tell(f"{file.name} has changed since its lock was made")
         lock = solve(recipe, target, file.name) if earlier is None else earlier.lock
         environment = LockedEnvironment(lock, recipe.variables)
         origin = LockOrigin(text_digest, recipe.digest, environment.digest, recipe.variables)
@@ -180,7 +181,7 @@ class CondaLocks:
         else:
             outcome = f"locked {len(lock):,} {'package' if len(lock) == 1 else 'packages'} in {shown}"
         if earlier is None:
-            say(f"{file.name}: {outcome}")
+            tell(f"{file.name}: {outcome}")
         return environment
 
     def _kept(self, name: str, target: SolveTarget) -> LockedEnvironment | None:

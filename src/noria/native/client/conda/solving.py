@@ -17,12 +17,12 @@ from urllib.parse import unquote
 
 import msgspec
 
-from noria.client.files.output import say
 from noria.market.requester.inside import current_grant
 from noria.native.client.conda.channel_names import USUAL, ChannelNames, shown, without_secrets
 from noria.native.client.conda.recipes import CondaRecipe, RecipeError
 from noria.native.conda.channels import CHANNELS_VARIABLE, INSTALL_EXTRA, has_rattler
 from noria.native.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS
+from noria.primitives.voice import tell
 
 TOOL: Final = Path(__file__).with_name("solve_tool.py")
 SOLVE_SECONDS: Final = 600
@@ -123,7 +123,7 @@ def _request(recipe: CondaRecipe, names: ChannelNames, subject: str) -> tuple[li
             package = f"{names.url_of(channels[-1])}::{package}"
         specs.append(package)
     if has_defaults:
-        say(f"{subject}: skips Anaconda's channel `defaults`, and uses {USUAL} in its place")
+        tell(f"{subject}: skips Anaconda's channel `defaults`, and uses {USUAL} in its place")
     return list(dict.fromkeys(channels)), specs
 
 
@@ -205,7 +205,7 @@ def _ask(
 ) -> _ToolAnswer:
     """Run the tool. Any exception, such as Ctrl-C's, ends it."""
     request = {"channels": urls, "specs": specs, "subdirs": subdirs, "system": target.system}
-    say(f"{subject}: {'looking up its hashes' if is_explicit else f'solving for {target}'}")
+    tell(f"{subject}: {'looking up its hashes' if is_explicit else f'solving for {target}'}")
     pipe = subprocess.PIPE
     with TemporaryFile() as given:
         given.write(
@@ -239,7 +239,7 @@ def _wait(tool: subprocess.Popen[bytes], subject: str) -> tuple[bytes, bytes]:
                 f"was not solved within {SOLVE_SECONDS} s: check the network, or pin the versions of its "
                 "main packages"
             )
-        say(f"{subject}: still solving after {seconds:.0f} s")
+        tell(f"{subject}: still solving after {seconds:.0f} s")
 
 
 def _explain(answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget) -> str:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.client.job.warnings import CallRetried, warn_without_raising
+from noria.market.requester.lifecycle.warnings import CallRetried
 from noria.market.requester.machine_names import machine_name
 from noria.native.calls import Call
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.primitives.types import Address
+from noria.primitives.voice import warn
 
 NAMED_MAX: Final = 16
 """A miner of a detached job can lose thousands of queued calls at once, so only the first ones are named."""
@@ -20,10 +21,11 @@ def count_interruption(unit: NativeUnit) -> None:
     """Record that a running call has lost its miner."""
     unit.interruptions += 1
     if unit.interruptions == INTERRUPTIONS_MAX:
-        warn_without_raising(
+        warn(
             f"a call starts from the beginning again, because its machines have stopped {INTERRUPTIONS_MAX} "
             "times while it ran: divide it into shorter calls, or name machines that stay on in `miners`",
             CallRetried,
+            may_raise=False,
         )
 
 
@@ -31,7 +33,7 @@ def warn_of_repeat(call: Call, event: str) -> None:
     """Warn of an event that repeats a call, if that call has destinations."""
     if call.connect:
         remedy = "check that this does no harm"
-        warn_without_raising(f"{event}. Servers may get the same requests twice: {remedy}", CallRetried)
+        warn(f"{event}. Servers may get the same requests twice: {remedy}", CallRetried, may_raise=False)
 
 
 class LostCalls:

@@ -10,7 +10,6 @@ import configparser
 import os
 import sys
 import tomllib
-import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
@@ -19,6 +18,7 @@ from typing import Final
 
 from noria.native.calls import SENT
 from noria.native.client.dependencies.installed import Installed
+from noria.primitives.voice import warn
 from noria.work.distributions import normalised
 from noria.work.results.notices import SandboxWarning
 
@@ -43,7 +43,7 @@ def warn_of_private(packages: Sequence[Installed]) -> None:
         )
     else:
         return
-    warnings.warn(message, SandboxWarning, stacklevel=1)
+    warn(message, SandboxWarning)
 
 
 def _locked_names() -> set[str]:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 import sys
-import warnings
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -24,6 +23,7 @@ from noria.native.client.dependencies.installed import UNRECORDED, Installed, fa
 from noria.native.client.dependencies.installed import PackageOrigin as PackageOrigin
 from noria.native.client.dependencies.installed import places as places
 from noria.native.client.dependencies.private_indexes import warn_of_private
+from noria.primitives.voice import warn
 from noria.work.capture.origins import CannotTravel
 from noria.work.distributions import Platform, applies, normalised, parse, parse_all, required
 from noria.work.package_metadata import editable_owners
@@ -427,19 +427,17 @@ def _by_name(folders: list[tuple[Installed, ...]]) -> dict[str, Installed]:
 def _warn_of_leftovers(used: Iterable[Installed]) -> None:
     for one in used:
         if one.is_doubtful:
-            warnings.warn(
+            warn(
                 f"{one.metadata.parent} has metadata for several versions of {one.name}, and miners install "
                 f"{one.pin}: delete the leftover dist-info folders, or name your version in packages=",
                 SandboxWarning,
-                stacklevel=1,
             )
 
 
 def _warn_of_system_names(roots: Iterable[Installed]) -> None:
     if pins := sorted({one.pin for one in roots if one.is_system and one.pin}):
-        warnings.warn(
+        warn(
             f"the system has installed {', '.join(pins)}, and on the miners' index such a name may belong to "
             f"another project: check it, and confirm it with packages={pins}",
             SandboxWarning,
-            stacklevel=1,
         )

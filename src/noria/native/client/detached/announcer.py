@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from noria.market.requester.detached_view import (
@@ -17,12 +15,6 @@ from noria.market.requester.status import JobView
 
 EXPLAIN_SECONDS: Final = 10.0
 """After this time, the user learns what keeps the client. The time doubles with each further reason."""
-
-
-def say(text: str) -> None:
-    """Print to standard error, if that is still open."""
-    with suppress(OSError, ValueError):
-        print(text, file=sys.stderr, flush=True)
 
 
 class LeaveAnnouncer:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import WarningSink
 from noria.native.client.assignment.session import AskOffer
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.matchmaking.software import SoftwareSurvey
@@ -41,7 +41,7 @@ class DetachedContext:
     transport: WorkTransport
     journal: JobJournal
     book: OrderBook
-    notices: JobNotices
+    warn: WarningSink
     folder: str
     is_command: bool = False
     is_script: bool = False

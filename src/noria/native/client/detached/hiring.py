@@ -26,6 +26,7 @@ from noria.market.requester.job_contract import OpenedJob
 from noria.market.requester.journal import DETACHED
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.patience import Patience
+from noria.market.requester.lifecycle.warnings import NetworkTrouble, of_kind
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
@@ -99,13 +100,15 @@ class DetachedOpener:
         job = await self._job_of(record)
         if job is None and parked.number and is_in_group(access := chain.access):
             # A group's chain may need days to reach the height of a branch that it has lost.
-            self.context.notices.miners(
+            self.context.warn(
                 f"job {parked.number} was on a branch that the group has lost: unless it returns within "
-                f"{REPLAY_SECONDS:g} s, a new job continues its calls"
+                f"{REPLAY_SECONDS:g} s, a new job continues its calls",
+                NetworkTrouble,
             )
             await asyncio.sleep(REPLAY_SECONDS)
             message = "calls wait until the node has caught up"
-            patience = Patience(chain, self.config.patience, self.context.notices.miners, message)
+            warn = of_kind(self.context.warn, NetworkTrouble)
+            patience = Patience(chain, self.config.patience, warn, message)
             job = await patience.repeat(partial(self._job_after_replay, access, record))
         elif job is None and final < parked.block:
             raise _not_yet(parked.number)
@@ -135,9 +138,10 @@ class DetachedOpener:
         for miner, count in book.order_counts().items():
             if await read_eligible_price(self.context.chain.access, miner) is not None:
                 continue
-            self.context.notices.miners(
+            self.context.warn(
                 f"the group's present branch cannot hire {machine_name(miner)}, so the script orders its "
-                f"{count:,} calls anew"
+                f"{count:,} calls anew",
+                NetworkTrouble,
             )
             lost_calls = LostCalls(miner)
             for order in book.orders():
@@ -230,10 +234,11 @@ class DetachedOpener:
             earlier += max(charge.committed, known)
             # Open orders would explain the difference, because their receipts are not collected.
             if charge.committed > known and charge.miner not in uncollected:
-                self.context.notices.miners(
+                self.context.warn(
                     f"miner {machine_name(charge.miner)} has charged "
                     f"{exact_amount(charge.committed - known)} more than the collected receipts. If it has "
-                    "taken that without working, a founder can expel it"
+                    "taken that without working, a founder can expel it",
+                    NetworkTrouble,
                 )
         for row in self.context.journal.with_key(record.parked.session_key):
             if row.state == DETACHED:
@@ -314,9 +319,10 @@ class DetachedOpener:
                 lost_calls[order.miner].warn(order.unit)
                 book.drop_order(order.unit.call.nonce)
         if lost := len(orders) - len(kept):
-            self.context.notices.miners(
+            self.context.warn(
                 f"the detached job is over, and {lost:,} of its calls have no result at their miners: they "
-                "did not finish, or the results have expired. The script orders and pays them anew"
+                "did not finish, or the results have expired. The script orders and pays them anew",
+                NetworkTrouble,
             )
         return {each.miner: offers[each.miner] for each in kept}, kept
 

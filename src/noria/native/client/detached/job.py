@@ -20,6 +20,7 @@ from noria.market.requester.detached_view import DetachedView
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, JobStalled
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.lifecycle.warnings import BudgetRunsOut, MachineTrouble, NetworkTrouble, of_kind
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain
 from noria.native.calls import split_input
@@ -84,7 +85,7 @@ class DetachedJob:
             context.transport,
             config,
             journal=context.journal,
-            notices=dataclasses.replace(context.notices, budget=self._warn_of_budget),
+            warn=self._warn,
             clock=self._clock,
         )
         self.record = replace(record, budget=None) if config.tops_up else record
@@ -97,7 +98,7 @@ class DetachedJob:
         self._book = context.book
         self._waiters = waiters
         self._funding = DetachedFunding(
-            self.lifecycle, record.unlocked, self._save_unlocked, context.notices.budget
+            self.lifecycle, record.unlocked, self._save_unlocked, of_kind(context.warn, BudgetRunsOut)
         )
         self._assignments = self.lifecycle.roster.current
         self._units: dict[bytes, NativeUnit] = {}
@@ -155,7 +156,7 @@ class DetachedJob:
         miner = channel.claimant.miner
         machines = dict(zip(self.record.parked.plan.named, self.record.machines, strict=False))
         machine = machines.get(miner, NO_MACHINE)
-        warn = self._context.notices.miners
+        warn = of_kind(self._context.warn, NetworkTrouble)
         assignment = PrepaidAssignment(channel, writer, machine, self._book, self._on_change, warn)
         assignment.software = self._context.survey.of(miner)
         for order in self._unrestored.pop(miner, []):
@@ -270,7 +271,7 @@ class DetachedJob:
             f"fetching a paid result needs its call's files: {error}. Restore the file and try again today, "
             f"or give the result up with `noria job collect {self._context.folder} --forget {miner}`"
         )
-        self.watchdog.warn_once(self._context.notices.machine, message)
+        self.watchdog.warn_once(message, MachineTrouble)
         self._waiters.fail(unit.call.nonce, JobError(message))
 
     def _take_up(self, nonce: bytes) -> None:
@@ -428,10 +429,10 @@ class DetachedJob:
         self._book.save_job(record)
         self.record = record
 
-    def _warn_of_budget(self, message: str) -> None:
-        """Warn that the locked money runs out, unless more can follow or no further call will."""
-        if not (self._funding.may_lock or self.record.is_for_collecting):
-            self._context.notices.budget(message)
+    def _warn(self, message: str, kind: type[UserWarning]) -> None:
+        """Warn, but not that the locked money runs out if more can follow, or if no further call will."""
+        if kind is not BudgetRunsOut or not (self._funding.may_lock or self.record.is_for_collecting):
+            self._context.warn(message, kind)
 
     # ------------------------------------------------------------ time
 

@@ -15,6 +15,7 @@ from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JournalError
 from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
@@ -25,6 +26,7 @@ from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.job import CHAIN_SECONDS, DetachedJob
 from noria.native.client.detached.waiters import AwaitedUnits
 from noria.primitives.addresses import checksum_address
+from noria.primitives.voice import Once
 
 QUIET_BLOCKS: Final = 10
 """The user is told of a wait for more blocks than this."""
@@ -265,19 +267,19 @@ class DetachedRunner:
 
         Only the chain shows what they have charged for the results that this process has not collected.
         """
-        is_told = False
+        once = Once()
         while (found := await self._read_patiently(record)) is not None:
             # The miners of a closed job can commit receipts until `refund_block`, when the rest can be
             # refunded.
             blocks = (found.refund_block or 0) - found.block
             if blocks <= 0 or self._is_ending:
                 return found.committed
-            if blocks > QUIET_BLOCKS and not is_told:
-                is_told = True
-                self._context.notices.miners(
+            if blocks > QUIET_BLOCKS and once.claim():
+                self._context.warn(
                     f"job {found.job.number} is over, but miners can charge for {blocks:,} more blocks. The "
                     "next job then gets the rest of the budget; running the script again starts it with a "
-                    "new one"
+                    "new one",
+                    NetworkTrouble,
                 )
             await asyncio.sleep(CHAIN_SECONDS)
         return 0

@@ -20,17 +20,15 @@ from noria.client.job.guard import guarded
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import job_config
 from noria.client.job.thread import CONNECT_SECONDS
-from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import open_folder
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
-from noria.native.client.detached.announcer import LeaveAnnouncer, parting_line, say
+from noria.native.client.detached.announcer import LeaveAnnouncer, parting_line
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.hiring import DetachedOpener
@@ -42,6 +40,7 @@ from noria.native.client.thread import NativeJobThread
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
+from noria.primitives.voice import show
 
 QUIET_SECONDS: Final = 1.0
 """A program that has submitted a call within this time is probably about to submit more."""
@@ -95,7 +94,7 @@ class DetachedThread(NativeJobThread):
         """One token for each map that is still submitting calls."""
         self._retriable: dict[object, bytes] = {}
         """The latest nonce of each unfinished future that has retries."""
-        self._announcer = LeaveAnnouncer(lambda text: self._threads.deliver(partial(say, text)))
+        self._announcer = LeaveAnnouncer(lambda text: self._threads.deliver(partial(show, text)))
         self._held = ExitStack()
         """Closes the book and the folder, after the threads that use them have ended."""
         self._folder = open_folder(resume)
@@ -126,11 +125,7 @@ class DetachedThread(NativeJobThread):
             flush=self._folder.flush,
             survey=self._software,
             ask_offer=self._ask_offer,
-            notices=JobNotices(
-                machine=partial(self._warn, kind=MachineTrouble),
-                budget=partial(self._warn, kind=BudgetRunsOut),
-                miners=self._warn_network,
-            ),
+            warn=self._warn,
             folder=shlex.quote(str(self._output_dir or self._folder.path)).encode(errors="replace").decode(),
             is_command=self._output_dir is not None,
         )
@@ -318,4 +313,4 @@ class DetachedThread(NativeJobThread):
         # A command leaves right after the announcement. In a script, that may be hours and pages ago.
         is_told = self._output_dir is not None and self._announcer.has_announced(view.job)
         if line := parting_line(view, job.abandoned, has_expired=job.has_expired, is_told=is_told):
-            say(line)
+            show(line)

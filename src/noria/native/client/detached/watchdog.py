@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from noria.bindings.lost_branches import is_in_group
 from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.lifecycle.warnings import MachineTrouble, NetworkTrouble
 from noria.market.requester.machine_names import machine_name
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.context import DetachedContext
@@ -18,6 +18,7 @@ from noria.native.client.job.watchdog import (
 )
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
+from noria.primitives.voice import Once
 
 RESTING_SECONDS: Final = 96.0
 """A resting group's laptop may confirm no block until one is final, which takes under three epochs."""
@@ -43,7 +44,7 @@ class DetachedWatchdog:
         self._assignments = lifecycle.roster.current
         self._context = context
         self._job_seconds = job_seconds
-        self._warned: set[str] = set()
+        self._warned = Once()
         self._ticked_at = lifecycle.clock()
         self._seen_head = 0
         self._blockless_seconds = 0.0
@@ -65,10 +66,10 @@ class DetachedWatchdog:
         for assignment in self._assignments:
             assignment.watch(seconds, is_online=is_online)
             if assignment.inbox.is_downloading and assignment.inbox.disk_problem:
-                self.warn_once(self._context.notices.machine, assignment.inbox.disk_problem)
+                self.warn_once(assignment.inbox.disk_problem, MachineTrouble)
             is_absent = assignment not in answering and assignment.blocked_seconds > WARN_SECONDS
             if assignment.attempts and is_absent:
-                self.warn_once(self._context.notices.miners, self._absence(assignment))
+                self.warn_once(self._absence(assignment), NetworkTrouble)
         may_rest = is_in_group(self._context.chain.access) and self._blockless_seconds < RESTING_SECONDS
         is_offline = not (is_online or may_rest)
         if is_offline or not has_calls or awaits_money or any(map(_is_occupied, answering)):
@@ -87,11 +88,10 @@ class DetachedWatchdog:
         is_cut_off = self._blockless_seconds > self._job_seconds + OFFLINE_SECONDS
         return self.stalled_seconds > patience or is_cut_off
 
-    def warn_once(self, warn: Callable[[str], None], message: str) -> None:
+    def warn_once(self, message: str, kind: type[UserWarning]) -> None:
         """Give a warning, unless the job has given it before."""
-        if message not in self._warned:
-            self._warned.add(message)
-            warn(message)
+        if self._warned.claim(message):
+            self._context.warn(message, kind)
 
     def absences(self) -> list[str]:
         """Say which miners have open orders but do not answer, and what the user can do."""

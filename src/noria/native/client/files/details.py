@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.inputs.details import with_details
-from noria.client.job.warnings import warn_without_raising
 from noria.client.providers.saved_network import network_file
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.primitives.disk.files import write_atomically
+from noria.primitives.voice import warn
 from noria.work.files.manifest import Folder, FolderId, InvalidFolder
 from noria.work.files.source import FolderSource
 
@@ -53,7 +53,7 @@ class CallDetails:
         try:
             return with_details(files, self.present, FOLDER_BYTES_MAX)
         except InvalidFolder as error:
-            warn_without_raising(NO_ROOM.format(error), RuntimeWarning)
+            warn(NO_ROOM.format(error), RuntimeWarning, may_raise=False)
             return files
 
     def earlier_folders(self, files: FolderSource) -> Iterator[FolderSource]:

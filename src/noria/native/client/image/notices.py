@@ -8,13 +8,13 @@ from collections.abc import Collection
 from typing import Final
 
 from noria.client.dispatch.dropped_globals import DroppedGlobals
-from noria.client.job.warnings import warn_of_job
 from noria.client.random_streams import RepeatedRandomNumbers
 from noria.native.bootstrap import torch_modes
 from noria.native.client.dependencies import imports
 from noria.native.client.image.origins import namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan
 from noria.native.client.image.statements import RepeatedStatement
+from noria.primitives.voice import Once, warn
 from noria.work.capture.analysis.variables import WORKERS_OWN
 from noria.work.capture.origins import CannotTravel
 from noria.work.package_metadata import installed_plugins, missing_plugins, package_of
@@ -36,15 +36,16 @@ class ImageWarnings:
     def __init__(self, given: Collection[str] = ()) -> None:
         self._given = given
         self.dropped = DroppedGlobals()
-        self._warned: set[str] = set()
+        self._warned = Once(WARNINGS_MAX)
         self._workers: dict[str, str] = {}
         """The number of the first worker in which a call has read each process id."""
 
     def warn(self, message: str, category: type[Warning] = SandboxWarning) -> None:
         """Warn that a call may differ from the script."""
-        if message not in self._warned and len(self._warned) < WARNINGS_MAX:
-            warn_of_job(message, category)
-            self._warned.add(message)
+        if message not in self._warned:
+            warn(message, category)
+            # Only now, so that a filter that raises refuses every such call.
+            self._warned.claim(message)
 
     def warn_of_process_id(self, process: str, worker: str) -> None:
         """Note that a call has read its process id, and warn if a call of another worker got the same."""

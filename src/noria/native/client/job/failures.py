@@ -19,6 +19,7 @@ from noria.native.client.reports import CallReport
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.outcome import failure_text, has_failed, is_late
 from noria.primitives.types import Address
+from noria.primitives.voice import Once
 
 if TYPE_CHECKING:
     from noria.native.client.assignment.attempts import Attempt, NativeUnit
@@ -97,7 +98,7 @@ class FunctionFailures:
         self._lifecycle = job.lifecycle
         self.table = StreakTable()
         self._errors: dict[Address, str] = {}
-        self._announced = set[Address]()
+        self._announced = Once()
 
     def preferred(self, unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:
         """Return those that should get a unit, of all `miners` that fit it or have it already."""
@@ -206,8 +207,7 @@ class FunctionFailures:
         if streak is None or not (streak.is_suspect or streak.is_excluded):
             return
         self._take_back(assignment)
-        if streak.is_excluded and miner not in self._announced:
-            self._announced.add(miner)
+        if streak.is_excluded and self._announced.claim(miner):
             message = EXCLUDED.format(
                 machine=machine_name(miner),
                 label=plain_text(unit.work.label) or "this one",

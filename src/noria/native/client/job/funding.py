@@ -12,6 +12,7 @@ from noria.native.client.assignment.payment import TOKEN_WEI
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.units import NativeUnitTable
 from noria.primitives.amounts import exact_amount
+from noria.primitives.voice import Once
 
 LACKS_MONEY: Final = "calls wait, because each reserves its whole time limit: lower that, or raise the budget"
 
@@ -33,7 +34,7 @@ class NativeFunding:
         self._budget = lifecycle.budget
         self._units = units
         self._warn = warn
-        self._has_warned = False
+        self._once = Once()
         self.lacks_money = False
 
     @property
@@ -90,9 +91,9 @@ class NativeFunding:
                 self._units.fail(unit, self._lifecycle.top_ups.failure(message))
                 return False
             self.lacks_money = True
-            may_warn = not (self._lifecycle.config.tops_up or self._has_warned)
+            may_warn = not (self._lifecycle.config.tops_up or LACKS_MONEY in self._once)
             if may_warn and sum(each.room.fits(unit.call) for each in fitting) >= count:
-                self._has_warned = True
+                self._once.claim(LACKS_MONEY)
                 self._warn(f"cores are idle while {LACKS_MONEY}")
         return True
 

@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
-from noria.client.files.output import say
 from noria.market.requester.machine_names import machine_name
 from noria.primitives.types import Address
+from noria.primitives.voice import tell
 
 FIRST_SECONDS: Final = 5.0
 """A shorter installation needs no line."""
@@ -39,7 +39,7 @@ def lines_to(receiver: Callable[[str], None]) -> Iterator[None]:
 
 def line_receiver(*, prints: bool) -> Callable[[str], None]:
     """Return what takes a new executor's lines. Outside `lines_to`, it `prints` or drops them."""
-    return _receiver.get() or (say if prints else drop_line)
+    return _receiver.get() or (tell if prints else drop_line)
 
 
 class InstallationLines:

@@ -8,7 +8,6 @@ message and no money.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -25,12 +24,11 @@ from noria.native.client.matchmaking.search import lacks
 from noria.native.client.matchmaking.sleepers import Sleepers
 from noria.native.client.matchmaking.software import SoftwareSurvey
 from noria.primitives.types import Address
+from noria.primitives.voice import LOGGER
 
 ROUND_SECONDS: Final = 10.0
 """The pause between two rounds, each of which dials the absent machines."""
 ASK_SECONDS: Final = 120.0
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,13 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
+from noria.market.requester.lifecycle.warnings import (
+    BudgetRunsOut,
+    MachineTrouble,
+    WarningSink,
+    drop_warning,
+    of_kind,
+)
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
@@ -26,6 +32,7 @@ from noria.native.client.assignment.session import AskOffer, NativeSession
 from noria.native.client.assignment.state import NO_MACHINE, NativeAssignment
 from noria.native.client.job.failures import JobFailures
 from noria.native.client.job.funding import NativeFunding
+from noria.native.client.job.installations import drop_line
 from noria.native.client.job.placement import NativePlacement
 from noria.native.client.job.recruiting import LateHiring, Recruiter
 from noria.native.client.job.units import NativeUnitTable
@@ -54,7 +61,8 @@ class NativeJob:
         *,
         journal: JobJournal | None = None,
         spool_folder: Path | None = None,
-        notices: JobNotices = NO_NOTICES,
+        warn: WarningSink = drop_warning,
+        on_installation: Callable[[str], None] = drop_line,
         queue_seconds: float = QUEUE_SECONDS,
         is_paused: Callable[[], bool] = bool,
         hiring: LateHiring | None = None,
@@ -69,7 +77,7 @@ class NativeJob:
             transport,
             config,
             journal=journal,
-            notices=notices,
+            warn=warn,
             clock=asyncio.get_running_loop().time,
             is_idle=lambda: not self._units.open,
         )
@@ -77,9 +85,9 @@ class NativeJob:
         self._spool_folder = spool_folder
         self._ask_offer = ask_offer
         kept = {unit for machine in machines.values() for unit in machine.kept}
-        self._failures = JobFailures(self.lifecycle, notices.machine)
+        self._failures = JobFailures(self.lifecycle, of_kind(warn, MachineTrouble))
         self._units: NativeUnitTable = NativeUnitTable(self.lifecycle, kept, self._failures)
-        self._funding = NativeFunding(self.lifecycle, self._units, notices.budget)
+        self._funding = NativeFunding(self.lifecycle, self._units, of_kind(warn, BudgetRunsOut))
         self._survey = survey or SoftwareSurvey()
         self._survey.on_answer = self._units.changed.set
         recruiter = None if hiring is None else Recruiter(self.lifecycle, self.machines, hiring, self._survey)
@@ -91,7 +99,7 @@ class NativeJob:
             self.lifecycle,
             self._units,
             self._funding,
-            notices,
+            on_installation,
             view=self.view,
             is_paused=is_paused,
             queue_seconds=queue_seconds,

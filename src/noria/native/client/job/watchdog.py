@@ -10,13 +10,14 @@ from typing import Final
 from noria.market.requester.errors import JobStalled
 from noria.market.requester.job import PAUSED
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.warnings import JobWaits, MachineTrouble
 from noria.market.requester.progress import explain_progress
 from noria.market.requester.status import JobView, as_prose, rough_duration
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.installations import InstallationLines
 from noria.native.client.job.units import LOOKAHEAD_UNITS, NativeUnitTable
+from noria.primitives.voice import Once
 
 TICK_SECONDS_MAX: Final = 1.0
 """A longer tick counts as this long, because the process has slept."""
@@ -69,6 +70,7 @@ class NativeWatchdog:
     """Lets time pass for a job's calls. It warns when they wait, and fails them when they wait too long.
 
     `view` returns the job's snapshot, which explains a wait. Calls may wait `queue_seconds` for their turn.
+    `on_installation` gets a line now and then while miners install packages.
     """
 
     def __init__(
@@ -76,7 +78,7 @@ class NativeWatchdog:
         lifecycle: JobLifecycle[NativeAssignment],
         units: NativeUnitTable,
         funding: NativeFunding,
-        notices: JobNotices,
+        on_installation: Callable[[str], None],
         *,
         view: Callable[[], JobView],
         is_paused: Callable[[], bool],
@@ -86,12 +88,11 @@ class NativeWatchdog:
         self._assignments = lifecycle.roster.current
         self._units = units
         self._funding = funding
-        self._notices = notices
-        self._installations = InstallationLines(notices.installing)
+        self._installations = InstallationLines(on_installation)
         self._view = view
         self._is_paused = is_paused
         self._queue_seconds = queue_seconds
-        self._warned = set[object]()
+        self._warned = Once()
         self._ticked_at = lifecycle.clock()
         self._waited = JobWait()
         self._progress: object = None
@@ -109,7 +110,7 @@ class NativeWatchdog:
         started = [each for each in assignments if each.channel.is_ready and each.report.running]
         self._installations.advance(self._ticked_at, {one.claimant.miner: one.report.note for one in started})
         if (problem := self.disk_problem) and problem != PAUSED:
-            self._warn_once(self._notices.machine, problem)
+            self._warn_once(problem, MachineTrouble)
         progress = self._units.counts.done, self._units.counts.failed, self._lifecycle.roster.line.new_bytes
         if (
             progress != self._progress
@@ -144,7 +145,7 @@ class NativeWatchdog:
         elif self._waited.seconds - self._waited.explained > WARN_SECONDS or (
             assignments and all(each.outbox.has_full_disk for each in assignments)
         ):
-            self._warn_once(self._notices.waiting, as_prose(explain_progress(self._view())))
+            self._warn_once(as_prose(explain_progress(self._view())), JobWaits)
 
     def _awaits_sleeper(self) -> bool:
         """Return whether a call of a group's job fits a machine that is away, as over a weekend.
@@ -163,10 +164,9 @@ class NativeWatchdog:
         """Return whether the user has already been told what all calls wait for."""
         return all(each.sleepers for each in islice(self._units.open.values(), LOOKAHEAD_UNITS))
 
-    def _warn_once(self, warn: Callable[[str], None], message: str) -> None:
-        if warn not in self._warned:
-            self._warned.add(warn)
-            warn(message)
+    def _warn_once(self, message: str, kind: type[UserWarning]) -> None:
+        if self._warned.claim(kind):
+            self._lifecycle.warn(message, kind)
 
     @property
     def disk_problem(self) -> str:

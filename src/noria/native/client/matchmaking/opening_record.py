@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Final
 
@@ -12,10 +11,9 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import WAITING, JobJournal, JournalError
 from noria.market.requester.status import JobView
 from noria.primitives.types import Address
+from noria.primitives.voice import LOGGER
 
 CANCELLED: Final = "the job was cancelled before it opened"
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class OpeningRecord:

@@ -10,7 +10,7 @@ A member that does not answer may fit or not, so its remembered answers decide:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Hashable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -31,6 +31,7 @@ from noria.native.client.matchmaking.software import has_software, needs_of
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
+from noria.primitives.voice import Once
 
 DOUBT_SECONDS: Final = float(DAY_SECONDS)
 """How long a call waits for a machine that may not fit. One that sleeps at night is back within this time."""
@@ -69,7 +70,7 @@ class Sleepers:
         self._warn = warn
         self._is_gone: dict[Address, bool] = {}
         """For each sleeper, whether the chain calls it inactive, as it does after a day without its votes."""
-        self._told = set[Hashable]()
+        self._told = Once()
         self._first_seen = WeakKeyDictionary[WorkUnit, float]()
         """The units that have waited before the job's opening. Their limits count from that time."""
 
@@ -164,8 +165,7 @@ class Sleepers:
         miners = tuple(each.miner for each in awaited)
         # A mistyped command must not wait in silence, only because another call waits for the same machine.
         topic = frozenset(miners), tuple(needs_of(call))
-        if topic not in self._told:
-            self._told.add(topic)
+        if self._told.claim(topic):
             self._warn(self._message(call, awaited))
         return miners
 

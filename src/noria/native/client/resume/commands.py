@@ -6,7 +6,6 @@ import json
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, cast
 
-from noria.client.files.output import say
 from noria.client.files.outside import script_name
 from noria.client.files.places import WrittenPlaces
 from noria.client.files.unit_files import UnitFiles
@@ -17,6 +16,7 @@ from noria.client.resume.tables import KeyedCall
 from noria.native.client.future import NativeFuture
 from noria.native.client.resume.tier import NativeTier
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import tell
 
 if TYPE_CHECKING:
     from noria.native.client.native_calls import NativeCalls
@@ -38,9 +38,8 @@ def reused_command(
     call = function.keyed((words, {}), files.inputs, files.renaming)
     future = function.reused(call, (), NativeFuture, files)
     has_changed = _has_other_times(run, call, files, has_bits=native.files.mirror)
-    if future is not None and has_changed and OTHER_TIMES not in files.told:
-        files.told.add(OTHER_TIMES)
-        say(OTHER_TIMES.format(name=command[0]))
+    if future is not None and has_changed and files.told.claim(OTHER_TIMES):
+        tell(OTHER_TIMES.format(name=command[0]))
     if future is None:
         ResultRecord(run, function.reader, [call], "one", ()).attach(files)
     return cast("NativeFuture[bytes] | None", future)

@@ -10,7 +10,6 @@ from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
-from noria.client.job.warnings import warn_of_job
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.reader import warn_of_contents
@@ -28,6 +27,7 @@ from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.values.returned import save_appendix
 from noria.primitives.disk.storage_faults import is_disk_full
 from noria.primitives.hashes import blake3
+from noria.primitives.voice import warn
 
 T = TypeVar("T")
 
@@ -131,7 +131,7 @@ class ResumedUnit:
         if symbols == self._record.symbols:
             return usual()
         if symbols.is_reordered(self._record.symbols):
-            warn_of_job(
+            warn(
                 f"a prepaid call of {self._reader.name} has got a set in another order than it has now: run "
                 "the script again to replace its result",
                 RuntimeWarning,
@@ -240,7 +240,7 @@ class ResumedUnit:
 
     def _warn_of_obsolete(self, cause: str) -> None:
         assert self._reader is not None
-        warn_of_job(
+        warn(
             f"{self._run.folder.path} has prepaid calls of {self._reader.name} with {cause}. Their results "
             'will not be used, and you pay for both versions: pass changed="rerun" to cancel the old calls '
             "that have not ended",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import ast
 import re
-import warnings
 from collections.abc import Iterable
 from enum import Enum
 from typing import Final
 
+from noria.primitives.voice import warn
 from noria.work.capture.analysis.error_numbers import exposes_errno
 from noria.work.results.notices import SandboxWarning
 
@@ -83,7 +83,7 @@ class Risk(Enum):
 
     def warn(self, user: str) -> None:
         """Warn that the function or file `user` has this risk."""
-        warnings.warn(f"{self.value} [used by {user}]", SandboxWarning, stacklevel=1)
+        warn(f"{self.value} [used by {user}]", SandboxWarning)
 
 
 def risks_of(tree: ast.AST) -> tuple[Risk, ...]:

@@ -1,22 +1,19 @@
 """Warnings about problems that do not stop a job."""
 
-import warnings
-from typing import Any, Final
+from collections.abc import Callable
+from typing import TypeAlias
 
-_SHOWN: Final[dict[Any, Any]] = {}
-
-
-def warn_of_job(message: str, kind: type[Warning]) -> None:
-    """Warn from a job's own thread. Its stack has no line of the user, so the warning shows no source."""
-    warnings.warn_explicit(message, kind, "<noria>", 1, module=__name__, registry=_SHOWN)
+WarningSink: TypeAlias = Callable[[str, type[UserWarning]], None]
+"""Takes a job's warning and its class. The job's event loop calls it, so it must neither block nor raise."""
 
 
-def warn_without_raising(message: str, kind: type[Warning]) -> None:
-    """Like `warn_of_job`, but only show a warning that a filter makes an error, which would end paid work."""
-    try:
-        warn_of_job(message, kind)
-    except Warning as warning:
-        warnings.showwarning(warning, kind, "<noria>", 1)
+def drop_warning(message: str, kind: type[UserWarning]) -> None:
+    """Take a warning that nobody wants."""
+
+
+def of_kind(warn: WarningSink, kind: type[UserWarning]) -> Callable[[str], None]:
+    """Return the callback for a part of a job whose warnings all have one class."""
+    return lambda message: warn(message, kind)
 
 
 class BudgetRunsOut(UserWarning):
