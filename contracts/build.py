@@ -101,7 +101,7 @@ def check_released(name: str, text: str) -> None:
     if changed := [field for field in current if current[field] != released[field]]:
         raise ContractBuildError(
             f"{contract_of(name)}.vy differs from the released {name}.json in {', '.join(changed)}: undo the"
-            ' change, or follow "Adding a hard fork" in docs/protocol/system-contracts.md'
+            ' change, or follow "Adding a hard fork" in contracts/README.md'
         )
 
 

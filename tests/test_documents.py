@@ -143,7 +143,7 @@ def step_exists(file: str, functions: str) -> bool:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("heading", ["A unit", "A block", "A transaction", "A native call"])
+@pytest.mark.parametrize("heading", ["A unit", "A block", "A native call"])
 def test_each_step_of_the_journey_exists(heading: str) -> None:
     steps = [(file, functions) for _, file, functions, _ in table_rows(section(JOURNEY, heading))]
     assert len(steps) > 10

@@ -6,7 +6,7 @@ from pathlib import Path
 from noria._core import CallResult
 from noria.execution.consensus_state import StateReader
 
-DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "protocol/system-contracts.md"
+DOCUMENT = Path(__file__).with_name("gas.md")
 
 
 class CountingReader:

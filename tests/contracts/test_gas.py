@@ -1,4 +1,4 @@
-"""Measured gas costs of the system contracts, compared with ``docs/protocol/system-contracts.md``."""
+"""Measured gas costs of the system contracts, compared with ``tests/contracts/gas.md``."""
 
 import dataclasses
 import json

@@ -1,4 +1,4 @@
-"""Gas costs of the market and per unit, compared with ``docs/protocol/system-contracts.md``."""
+"""Gas costs of the market and per unit, compared with ``tests/contracts/gas.md``."""
 
 import dataclasses
 import re
