@@ -33,6 +33,7 @@ READERS_FILES = {
 
 CODE_BLOCK = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 SOURCE_FILE = re.compile(r"`([\w/]+\.(?:pyi?|rs|vy))`")
+SAVED_FILE = re.compile(r"this\sas\s`([\w/.]+)`:$", re.MULTILINE)
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 TEST_NAME = re.compile(r"`((?:tests/[\w/]+\.py::)?(?:test_\w+::)?(?:\w*test_\w+|…\w+|(?<=::)Test\w+)…?)`")
 DEFINITION = re.compile(r"^(?: *(?:async )?(?:def|class) |(?=Test\w+ = ))(\w+)", re.MULTILINE)
@@ -108,7 +109,8 @@ def source_files() -> frozenset[Path]:
 
 @each_document
 def test_cited_source_files_exist(document: Path) -> None:
-    cited = set(SOURCE_FILE.findall(read(document))) - READERS_FILES
+    text = read(document)
+    cited = set(SOURCE_FILE.findall(text)) - READERS_FILES - set(SAVED_FILE.findall(text))
     assert {name for name in cited if not any(str(p).endswith(f"/{name}") for p in source_files())} == set()
 
 

@@ -5,7 +5,8 @@ r"""Reads the steps of a page: the files that its reader saves, the commands, an
 - A command whose comment says "keeps running" ends its block. The next commands run in a second terminal,
   as soon as it has printed the output that the page shows.
 - A command whose comment begins like "on ws2, ws3 and ws4" or "on the laptop" runs on these machines, which
-  have the saved files. If it "waits", the next commands run meanwhile, with the invitation that it printed.
+  have the saved files. If it "waits", the next commands run meanwhile.
+- A command gets the latest printed invitation or submitted job in place of the page's example.
 - A ``text`` block shows output of the ``sh`` block before it: some lines, in order, with ``…`` for anything.
   If the paragraph before it says "vary", any number or hexadecimal string matches any other.
 - A block is a file if the paragraph before it ends with the file's name and a colon.

@@ -21,7 +21,12 @@ from tests.guides.page import Commands, File, expected_status, says, steps
 from tests.lab.machines import UNSHARE, Command, Machine, wait_for
 from tests.lab.wiring import Lab
 
-INVITATION = re.compile(r"10\.77\.0\.11/\w+")
+PRINTED_NAMES = {
+    r"10\.77\.0\.11/\w+": r"noria network join (10\.77\.\S+)",
+    r"(?<=--revoke )3fa85c1e": r"invite --revoke (\w{8})",
+    r"(?:(?<=job logs )|(?<=job collect ))12\b": r"job (\d+) is with",
+}
+"""The examples that a reader replaces in a command, each with the output that shows the real name."""
 COMMAND_SECONDS = 600  # A case in court takes three minutes on an idle machine.
 TARGETS = re.findall(r"^([a-z-]+):.*## ", (REPOSITORY / "Makefile").read_text(), re.MULTILINE)
 # Each command has its own shell, and takes over the variables and the folder of the one before.
@@ -50,12 +55,12 @@ class Reader:
     """A user with an empty home folder, and with Noria and its runtimes installed."""
 
     def __init__(self, machine: Machine, home: Path) -> None:
-        self._machine, self.home = machine, home
+        self.machine, self.home = machine, home
         self._running: list[Command] = []
         self._waiting: list[Command] = []
         self._saved: list[File] = []
         self._others: dict[str, Reader] = {}
-        self._invitation = ""
+        self._real_names: dict[str, str] = {}
         self._stack = ExitStack()
         self._folder = home / "work"
         self._folder.mkdir(parents=True)
@@ -96,26 +101,29 @@ class Reader:
         """Run a command to its end, and return its output."""
         if line.startswith("make "):
             return self._make(line)
+        for example, name in self._real_names.items():
+            line = re.sub(example, name, line)
         if place := re.search(r"  # on (ws\d[^:]*|the laptop)", line):
-            return self._run_elsewhere(line, re.findall(r"ws\d|laptop", place[1]))
-        output = self._start(line, "~/.terminal").finish(expected_status(line), COMMAND_SECONDS)
+            output = self._run_elsewhere(line, re.findall(r"ws\d|laptop", place[1]))
+        else:
+            output = self._start(line, "~/.terminal").finish(expected_status(line), COMMAND_SECONDS)
         print(f"$ {line}\n{output}")
+        for example, printed in PRINTED_NAMES.items():
+            if found := re.search(printed, output):
+                self._real_names[example] = found[1]
         return output
 
     def _run_elsewhere(self, line: str, names: list[str]) -> str:
-        if self._invitation:
-            line = INVITATION.sub(self._invitation, line)
-        commands = [self._reader_on(name)._start(line, "~/.terminal") for name in names]
+        commands = [self.on(name)._start(line, "~/.terminal") for name in names]
         if says(line, "waits"):
             [command] = self._waiting = commands
-            self._invitation = command.line_with("noria network join").split()[-1]
+            command.line_with("noria network join")
             return command.log.read_text()
         commands, self._waiting = commands + self._waiting, []
-        output = "".join(command.finish() for command in commands)
-        print(f"$ {line}\n{output}")
-        return output
+        return "".join(command.finish() for command in commands)
 
-    def _reader_on(self, name: str) -> "Reader":
+    def on(self, name: str) -> "Reader":
+        """Return the reader at another machine. They get the addresses from 10.77.0.11 in this order."""
         if shutil.which("ip") is None:
             pytest.skip("several machines need iproute2")
         if not self._others:
@@ -123,6 +131,7 @@ class Reader:
         if name not in self._others:
             machine = self._lab.add(name, f"10.77.0.{11 + len(self._others)}")
             self._others[name] = Reader(machine, machine.home)
+            self._others[name]._real_names = self._real_names
         for file in self._saved:
             self._others[name]._save(file)
         return self._others[name]
@@ -161,4 +170,4 @@ class Reader:
 
     def _start(self, line: str, state: str) -> Command:
         script = _SHELL.format(line=line, state=state)
-        return self._machine.start(line, "/usr/bin/env", f"HOME={self.home}", "/bin/bash", "-c", script)
+        return self.machine.start(line, "/usr/bin/env", f"HOME={self.home}", "/bin/bash", "-c", script)
