@@ -54,8 +54,8 @@ def test_r_computes_plots_and_forks_for_each_of_its_cores(computer: Computers, t
             areas = {colour: count for count, colour in plot.convert("RGB").getcolors(1 << 24)}
         assert areas[STEEL_BLUE] > 5_000
 
-    for step in steps((REPOSITORY / "docs/guide/workflows.md").read_text()):
-        if isinstance(step, File) and step.name in ("environment.yml", "sweep.R"):
+    for step in steps((REPOSITORY / "docs/group/files.md").read_text()):
+        if isinstance(step, File) and step.name in ("environment.yml", "squares.R"):
             Path(step.name).write_text(step.content)
-    run(member, command.replace("results", "sums"))
+    run(member, command.replace("results", "sums").replace("sweep.R", "squares.R"))
     assert [Path(f"sums/sum-{size}.txt").read_text() for size in POWERS] == ["385\n", "2870\n", "22140\n"]

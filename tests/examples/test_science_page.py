@@ -16,13 +16,12 @@ SCRIPTS = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), r
 
 def native(script: str) -> str:
     script = script.replace("noria import Executor", "concurrent.futures import ThreadPoolExecutor")
-    script = re.sub(r"\bExecutor\(.*\) as", "ThreadPoolExecutor(1) as", script)
-    return re.sub(r"parallel_config\(.*\)", "parallel_config()", script)
+    return re.sub(r"\bExecutor\(.*\) as", "ThreadPoolExecutor(1) as", script)
 
 
 @pytest.mark.soak
 @pytest.mark.filterwarnings("ignore::noria.CallRetried")
-@pytest.mark.parametrize("script", SCRIPTS, ids=["scikit-learn", "pandas", "SciPy", "Dask"])
+@pytest.mark.parametrize("script", SCRIPTS, ids=["SciPy", "Dask"])
 def test_a_script_prints_its_native_result(
     script: str,
     science: Runtime,

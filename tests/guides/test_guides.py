@@ -21,7 +21,6 @@ CANNOT_RUN = {
 }
 """Pages that no test can follow, each with the reason."""
 RUN_ELSEWHERE = {
-    "docs/guide/workflows.md": "tests/guides/test_workflows.py",
     "examples/blender/README.md": "tests/cli/native/test_native_jobs.py",
     "examples/confidential/README.md": "docs/guide/confidential.md",
     "examples/court/README.md": "docs/guide/court.md",
@@ -35,9 +34,9 @@ RUN_ELSEWHERE = {
 """Pages that are too costly to run twice or need a conda channel, each with the page or test that runs it."""
 ONLY_IN_SOAK = {
     *(f"docs/guide/{name}.md" for name in ("accounts", "confidential")),
-    *(f"docs/guide/{name}.md" for name in ("guarantee", "hosting", "inference", "requesting")),
+    *(f"docs/guide/{name}.md" for name in ("guarantee", "hosting", "inference")),
     *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle-mirrors")),
-    *(f"docs/guide/{name}.md" for name in ("researchers", "science", "structured-output", "tables")),
+    *(f"docs/guide/{name}.md" for name in ("researchers", "structured-output", "tables")),
     *(f"docs/guide/{name}.md" for name in ("actions", "native", "oracle-sources")),
     *(f"docs/operate/{name}.md" for name in ("clusters", "node")),
     *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),
@@ -46,7 +45,7 @@ ONLY_IN_SOAK = {
 """Costly pages about a feature that another test of CI shows on a real network."""
 PAGES_WITH_MARK = {
     "early": {"docs/guide/court.md"},
-    "science": {"docs/guide/science.md", "docs/guide/objects.md", "examples/models/README.md"},
+    "science": {"docs/guide/objects.md", "examples/models/README.md"},
     "soak": ONLY_IN_SOAK,
 }
 PATTERNS = ("README.md", "docs/guide/*.md", "docs/operate/*.md", "docs/start/*.md", "examples/*/README.md")

@@ -270,7 +270,7 @@ def test_a_journal_without_the_evidence_table_keeps_its_jobs_and_version(journal
 def test_the_documented_losses_follow_from_the_audit_probability():
     text = (Path(__file__).parents[4] / "docs/guide/guarantee.md").read_text()
     rows = re.findall(r"^\| ([\d.]+) % \| ([\d.]+) % \| \S+ \| (\S+) \| (\S+) \|$", text, re.MULTILINE)
-    assert len(rows) == 6
+    assert len(rows) == 4
     for share, *documented in rows:
         lies = 100 * float(share)
         caught = 1 - (1 - 0.9 * audit_probability(0.05, 100)) ** lies
