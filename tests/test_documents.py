@@ -97,6 +97,13 @@ def test_the_index_lists_every_page() -> None:
     assert set(DOCS.rglob("*.md")) - listed == {DOCS / "index.md"}
 
 
+def test_the_index_leads_with_the_entrances_and_its_labels_are_the_titles() -> None:
+    rows = re.findall(r"(?m)^\| \[(.*?)\]\((.*?)\)", read(DOCS / "index.md"))
+    assert [Path(link).parent.name for _, link in rows[:4]] == ["group", "start", "start", "start"]
+    assert rows == [(HEADING.findall(read(DOCS / link))[0], link) for _, link in rows]
+    assert len({label for label, _ in rows}) == len(rows)
+
+
 @cache
 def source_files() -> frozenset[Path]:
     return frozenset(

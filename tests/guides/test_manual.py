@@ -6,8 +6,8 @@ from tests.documents import DOCS, PACKAGE, REPOSITORY, read
 from tests.guides.page import SKIPPED
 
 PAGES = sorted(DOCS.rglob("*.md"))
-PAGES_MAX = 90
-WORDS_MAX = 174_000
+PAGES_MAX = 99
+WORDS_MAX = 160_000
 PINNED_CITATIONS = {"docs/functions.md"}
 """A runtime's id covers the docstring that names this former page."""
 
