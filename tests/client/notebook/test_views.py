@@ -150,7 +150,7 @@ def test_a_failed_block_says_what_it_waits_for(executor, monkeypatch):
         future.stop()
 
     monkeypatch.setattr("noria.client.dispatch.interrupts.QUIET_SECONDS", 0)
-    monkeypatch.setattr("noria.client.dispatch.interrupts._say", say)
+    monkeypatch.setattr("noria.client.dispatch.interrupts.tell", say)
     with pytest.raises(KeyError), executor:
         raise KeyError
     assert "KeyError has ended the `with` block, which still waits for 1 call" in lines[0]

@@ -6,11 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from noria import NativeExecutor
+from noria import NativeExecutor, WorkersExceeded
 from noria.client.job.exceeded_workers import note_exceeded_workers
 from noria.market.requester.errors import JobClosed
 from noria.market.requester.status import explain
 from noria.primitives.types import NOR
+from tests.market.requester.sinks import sink_for
 from tests.native import fake_miners
 from tests.native.fake_miners import CORE_SECOND, GIB, Miner, call_of, ended, native_job, now
 from tests.native.virtual_jobs import calls, miner_of, virtual
@@ -135,7 +136,8 @@ async def test_no_money_is_set_aside_for_held_calls():
 async def test_max_workers_is_named_once_and_only_if_more_calls_really_run(max_workers, replicas, notes):
     said = []
     async with native_job(Miner(1, cores=2), Miner(2, cores=2), replicas=replicas) as world:
-        watching = asyncio.create_task(note_exceeded_workers(max_workers, world.job.view, said.append))
+        warn = sink_for({WorkersExceeded: said})
+        watching = asyncio.create_task(note_exceeded_workers(max_workers, world.job.view, warn))
         await world.run(*calls(12, 5))
         watching.cancel()
     assert [f"set max_running={max_workers}" in each for each in said] == [True] * notes
