@@ -198,7 +198,7 @@ class CommandMap:
         parts = [f"{self._done:,} {'line' if self._done == 1 else 'lines'} done", f"{self._failed:,} failed"]
         halt = self._halt
         unfinished = len(self._open) - halt.stopped - halt.unbegun
-        others = {"done before": self._earlier, "open" if self.holds_back else "not run": unfinished}
+        others = {"done before": self._earlier, "open" if self.holds_back else "unfinished": unfinished}
         parts += [f"{count:,} {what}" for what, count in others.items() if count]
         return ", ".join([*parts, *halt.counts()])
 
