@@ -33,7 +33,7 @@ RUN_ELSEWHERE = {
 }
 """Pages that are too costly to run twice or need a conda channel, each with the page or test that runs it."""
 ONLY_IN_SOAK = {
-    *(f"docs/guide/{name}.md" for name in ("accounts", "confidential")),
+    *(f"docs/guide/{name}.md" for name in ("accounts", "confidential", "getting-started")),
     *(f"docs/guide/{name}.md" for name in ("guarantee", "hosting", "inference")),
     *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle-mirrors")),
     *(f"docs/guide/{name}.md" for name in ("researchers", "structured-output", "tables")),
