@@ -71,7 +71,7 @@ def test_files_go_in_and_out_and_only_the_requester_has_them(world, tmp_path, ca
     find = ["find", tmp_path / "home", world.folder, "-type", "f", "-print", "-exec", "cat", "{}", "+"]
     stored = subprocess.run(find, capture_output=True).stdout
     assert b"journal.sqlite" in stored
-    folder = ExecutorFiles([NAME]).call("f")[2].source.folder
+    folder = ExecutorFiles([NAME], is_confidential=True).call("f")[2].source.folder
     ids = [folder.id, *folder.chunks]
     seen = b"".join([stored, *world.frames, caplog.text.encode()])
     for marker in (SECRET.encode(), NAME.encode(), b"ward-eighteen", *ids, *(i.hex().encode() for i in ids)):

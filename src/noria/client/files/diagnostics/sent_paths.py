@@ -17,9 +17,13 @@ FOLDERS_NAMED_MAX: Final = 20
 
 
 class SentPathNotices:
-    """Says what one executor's calls get. The number of its lines does not grow with that of the calls."""
+    """Says what one executor's calls get. The number of its lines does not grow with that of the calls.
 
-    def __init__(self) -> None:
+    If the executor `is_confidential`, the log gets no path, because a name can be a secret too.
+    """
+
+    def __init__(self, *, is_confidential: bool) -> None:
+        self._is_confidential = is_confidential
         self._paths = Once()
         self._hidden_names = Once()
         self._once = Once()
@@ -29,7 +33,7 @@ class SentPathNotices:
         new = [tree for tree in trees if self._paths.claim(tree.path.absolute())]
         if not new:
             return
-        if LOGGER.isEnabledFor(logging.INFO):
+        if LOGGER.isEnabledFor(logging.INFO) and not self._is_confidential:
             for tree in new:
                 LOGGER.info("the calls get %s", summary_of(tree))
         # A process pool would pass only the name, so this may be the user's only sign of an upload.
