@@ -6,7 +6,8 @@ from tests.native.joining.acts import FAILING
 from tests.native.joining.programs import run, steady
 
 STATE = ("left", "in_process", "in_jail")
-UNSENT = re.compile(r"(?<=will not find )'[^']*'")
+FIRST_CASE = re.compile(r"(?<=FileNotSent: act ).*|'[^']*'(?= stays on this machine)")
+"""A function tells once of unsent and of kept files, and describes the call which has ended first."""
 
 
 def compare(program, make_executor, folder, *, is_ordered):
@@ -74,10 +75,12 @@ def _facts(program, seen, is_ordered):
                 # The guide says that a long log may lose more of its middle.
                 value = value[:10_000], value[-10_000:]
             facts[f"{name} of {step}"] = value
-    # A function warns once of unsent files, and names that of the call which has ended first.
-    facts["warnings"] = [each if is_ordered else UNSENT.sub("", each) for each in seen.warnings]
+    facts["warnings"] = [each if is_ordered else FIRST_CASE.sub("", each) for each in seen.warnings]
     for name in ("stdout", "stderr"):
-        lines = steady(getattr(seen, name)).splitlines()
+        text = steady(getattr(seen, name))
+        # A print without a line end runs into that of whichever call ends next.
+        lines = (text if is_ordered else text.replace("has no end", "has no end\n")).splitlines()
+        lines = [line if is_ordered else FIRST_CASE.sub("", line) for line in lines]
         # Which lines of a flood arrive from a miner is a matter of timing, for a single call too.
         facts[name] = sorted(line for line in lines if is_ordered or "'flood'" not in line)
     return facts
