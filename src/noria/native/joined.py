@@ -142,7 +142,6 @@ class JoinedRun:
         self._further = further
         self._on_log = on_log
         self._is_local = is_local
-        self._fetch_seconds = 0 if is_local else FETCH_SECONDS
         self._began = self._call_began = time.monotonic()
         self._earlier: list[EarlierOutcome] = []
         self._latest: Ended | None = None
@@ -190,7 +189,7 @@ class JoinedRun:
         if now > self._call_began + START_SECONDS:
             self.announce()
         fits = len(self._line) + self._held.end <= LOG_BYTES_MAX
-        if self._line and (fits or now >= self._announced_at + self._fetch_seconds):
+        if self._line and (fits or self._is_local or now >= self._announced_at + FETCH_SECONDS):
             self._pass_on()
 
     def _pass_on(self) -> None:
