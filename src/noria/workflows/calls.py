@@ -16,6 +16,7 @@ from noria.native.calls import KEPT_PATHS_MAX
 from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
+from noria.workflows.limits import job_limits
 from noria.workflows.listing import ENTRIES_MAX, LostFiles, ProjectListing, is_inside, list_project
 from noria.workflows.orders import JobOrder
 from noria.workflows.reruns import environment_hash
@@ -24,9 +25,6 @@ from noria.workflows.sources import ProjectSources
 from noria.workflows.steps import output_name, plan_step, product_name
 from noria.workflows.variables import refuse_read, refuse_set
 
-RUNNER_BYTES: Final = 256 << 20
-"""A jail's own processes count towards a call's memory, but a rule's ``mem_mb`` does not allow for them."""
-GPU_RESOURCES: Final = ("gpu", "gpus", "nvidia_gpu")
 WHOLE: Final = "whole://"
 SEARCHES: Final = re.compile(
     r"(?<![.\w])(find|du|tree|tar|rsync)\s|\b(walk|rglob|recursive)\b|\s-\w*R|grep +-\w*r"
@@ -107,7 +105,7 @@ class CallPlanner:
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
         environment = environments.pop()
-        limits = _limits(job)
+        limits = job_limits(job)
         # Conda has chosen its packages for this machine, which may have no GPU.
         if environment is not None and not limits["gpus"]:
             environment = as_created(self._dag, members[0].conda_env_spec, environment)
@@ -246,21 +244,3 @@ class CallPlanner:
 
 def _with_real_names(names: set[str]) -> set[str]:
     return names | {normal_name(os.path.realpath(name)) for name in names}
-
-
-def _limits(job: Any) -> dict[str, Any]:
-    resources = job.resources
-    limits: dict[str, Any] = {"cores_per_call": max(job.threads, 1)}
-    if megabytes := _number(resources, "mem_mb"):
-        limits["memory"] = (megabytes << 20) + RUNNER_BYTES
-    if minutes := _number(resources, "runtime"):
-        limits["time_limit"] = 60 * minutes
-    limits["gpus"] = max(_number(resources, name) for name in GPU_RESOURCES)
-    return limits
-
-
-def _number(resources: Any, name: str) -> int:
-    value = resources.get(name) or 0
-    if not str(value).isdecimal():
-        raise RuleRefused(f"its resource {name} must be a whole number, not {value!r:.40}")
-    return int(value)
