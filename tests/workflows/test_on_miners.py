@@ -23,7 +23,9 @@ SNAKEFILE = """
     rule upper:
         input: "data/{name}.txt"
         output: temp("out/{name}.txt")
-        shell: "(tr a-z A-Z < {input}; ls data | wc -l) > {output}"
+        threads: 16
+        resources: mem_mb=10**8, runtime="30d"
+        shell: "test {threads} = 1; (tr a-z A-Z < {input}; ls data | wc -l) > {output}"
     rule fails:
         output: "fails"
         log: "fails.log"
@@ -56,6 +58,7 @@ def test_rules_run_on_a_miner_and_a_failed_ones_log_returns(laptop: Laptop):
     assert done.returncode == 1
     assert "fails failed on Noria: its command exited with status 1" in done.stdout, done.stdout
     assert Path("joined.txt").read_text() == JOINED
+    assert done.stdout.count("upper gets 1 thread instead of 16") == 1
     assert Path("fails.log").read_text() == "the reason\n"
 
 

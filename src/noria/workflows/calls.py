@@ -16,7 +16,7 @@ from noria.native.calls import KEPT_PATHS_MAX
 from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
-from noria.workflows.limits import job_limits
+from noria.workflows.limits import layers_of
 from noria.workflows.listing import ENTRIES_MAX, LostFiles, ProjectListing, is_inside, list_project
 from noria.workflows.orders import JobOrder
 from noria.workflows.reruns import environment_hash
@@ -56,11 +56,7 @@ class JobCall:
 
 def members_of(job: Any) -> list[Any]:
     """Return the jobs of a group in the order of their steps, or a single job alone."""
-    return [one for layer in _layers(job) for one in layer]
-
-
-def _layers(job: Any) -> list[list[Any]]:
-    return [list(layer) for layer in job.toposorted] if job.is_group() else [[job]]
+    return [one for layer in layers_of(job) for one in layer]
 
 
 class CallPlanner:
@@ -96,8 +92,8 @@ class CallPlanner:
         self._note_products()
         self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp(), self._without)
 
-    def plan(self, job: Any) -> JobCall:
-        """Return a job's call, or raise `RuleRefused`."""
+    def plan(self, job: Any, limits: dict[str, Any]) -> JobCall:
+        """Return a job's call with the options `limits`, or raise `RuleRefused`."""
         self._note_products()
         members = members_of(job)
         planned = {one: plan_step(one) for one in members}
@@ -105,7 +101,6 @@ class CallPlanner:
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
         environment = environments.pop()
-        limits = job_limits(job)
         # Conda has chosen its packages for this machine, which may have no GPU.
         if environment is not None and not limits["gpus"]:
             environment = as_created(self._dag, members[0].conda_env_spec, environment)
@@ -147,7 +142,7 @@ class CallPlanner:
             self._lost.amend(listing, products)
             sent |= self._sources_beside(sent)
         order = JobOrder(
-            layers=[[planned[one].step for one in layer] for layer in _layers(job)],
+            layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
             listing=listing.rows,
             links=listing.links,
             detours=listing.detours,

@@ -26,6 +26,7 @@ from noria.workflows.activated import activated_with, pin_file_of
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import run_job, some
+from noria.workflows.limits import JobLimits
 from noria.workflows.listing import LostFiles
 from noria.workflows.orders import JobReport
 from noria.workflows.reruns import common_hash, record_common
@@ -99,7 +100,16 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
         self._is_cancelled = False
         self._warned = Once()
+        self._limits = JobLimits(self._opened, self._warn_once, is_local=workflow.executor_settings.local)
         self._guessed = set(self._planner.sources.unchanged())
+
+    def run_job_pre(self, job: Any) -> None:
+        """Log a job with the threads that it gets."""
+        self._opened()
+        # `run_job` meets the same error, and fails only this job.
+        with suppress(Exception):
+            self._limits.fit(job)
+        super().run_job_pre(job)
 
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""
@@ -110,7 +120,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self.workflow.async_run(clear_products(members_of(job)))
             # After a crash, Snakemake then distrusts any output that has already arrived.
             job.register()
-            call = self._planner.plan(job)
+            call = self._planner.plan(job, self._limits.fit(job))
             self._announce(job.name, call.guessed)
             self._submit(info, call.within(self._common or self._activated.get(job.name)))
         except Exception as error:
@@ -175,6 +185,19 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             return False
         return True
 
+    def _repeat_wider(self, info: SubmittedJobInfo, error: BaseException) -> bool:
+        """Start a job again if it gets more memory after this error. Return whether so."""
+        job = info.job
+        if not self._limits.widen(job, error):
+            return False
+        try:
+            self.workflow.async_run(clear_products(members_of(job)))
+            call = self._planner.plan(job, self._limits.fit(job))
+            self._submit(info, call.within(self._common or self._activated.get(job.name)))
+        except Exception as refusal:
+            self._fail(info, f"Noria cannot run {job.name}: {reason_of(refusal)}")
+        return True
+
     def _report_later(self, info: SubmittedJobInfo, call: JobCall, future: NativeFuture[Any]) -> None:
         # The reporter refuses work after `cancel`.
         with suppress(RuntimeError):
@@ -201,6 +224,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         # Only a shell starts the ``python`` of the activated environment, which may have the module.
         pythons = ["python"] if NO_MODULE in hints and all(job.is_shell for job in members) else []
         if error is not None and self._repeat_activated(info, call, lacked_programs(error) or pythons):
+            return
+        if error is not None and self._repeat_wider(info, error):
             return
         if shown := [line for line in lines if line and not line.startswith(LOST)]:
             show("\n".join(shown))

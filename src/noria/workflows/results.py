@@ -26,7 +26,7 @@ LOG_LINES: Final = 20
 LOG_BYTES: Final = 4096
 ADVICE: Final[dict[type, str]] = {
     OutOfFuel: "it reached its time limit: raise the rule's resource runtime, which is 60 minutes by default",
-    MemoryLimitReached: "it ran out of memory: raise the rule's resource mem_mb",
+    MemoryLimitReached: "it ran out of memory: raise the rule's resource mem_mb, if a machine has more",
 }
 BUDGET: Final = "Set the run's budget with an option such as --noria-budget '500 NOR'"
 NO_MODULE: Final = (

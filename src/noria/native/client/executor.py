@@ -56,12 +56,14 @@ from noria.native.client.backend import NativeBackend
 from noria.native.client.conda import CondaChoice, CondaLocks, CondaOption, source_of
 from noria.native.client.connections.option import Entries, owner_list, require_narrower, user_entries
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
+from noria.native.client.functions import PYTHON
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.job.installations import line_receiver
 from noria.native.client.job.limit import check_limit
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
+from noria.native.client.matchmaking.sizes import MachineSize
 from noria.native.client.matchmaking.view_wish import view_wish
 from noria.native.client.native_calls import NativeCalls
 from noria.native.client.private_folder import PrivateFolder
@@ -641,6 +643,16 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     def _use_zone(self, zone: tuple[str, ...]) -> None:
         """Give commands the time zone in which their run began."""
         self._backend.zone = zone
+
+    def _machine_sizes(self) -> list[MachineSize]:
+        """Return the sizes of the machines that may run this executor's functions; none if none is known."""
+        if isinstance(self._job, LocalJob):
+            return [MachineSize(total_cores(), total_memory_bytes())]
+        return self._job.machine_sizes(self._backend.native.limits, PYTHON)
+
+    def _payable_core_seconds(self) -> int | None:
+        """See `NativeJobThread.payable_core_seconds`. This machine's jail has no budget."""
+        return None if isinstance(self._job, LocalJob) else self._job.payable_core_seconds()
 
     def estimate(self, *arguments: Any, compare: bool = False, **named: Any) -> Estimate:
         """Run a sample in one process of this machine's jail, and report results that differ outside it.

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.calls import ASSIGNMENTS_MAX
 from noria.bindings.members import is_member, read_members
 from noria.bindings.sending import confirmation_wait_seconds
@@ -33,7 +34,7 @@ from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
-from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall
+from noria.native.calls import FUEL_PER_CORE_SECOND, OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall
 from noria.native.client.assignment.ahead import AHEAD_CALLS, may_go_ahead
 from noria.native.client.job.installations import drop_line
 from noria.native.client.job.recruiting import LateHiring
@@ -54,6 +55,7 @@ from noria.native.client.matchmaking.search import (
     split_answers,
     split_by_consent,
 )
+from noria.native.client.matchmaking.sizes import MachineSize, sizes_offered
 from noria.native.client.matchmaking.sleepers import ASLEEP, Sleepers
 from noria.native.client.matchmaking.software import Software, SoftwareSurvey, first_question
 from noria.native.gpus.prices import asked_gpu_prices, gpu_prices
@@ -216,6 +218,20 @@ class NativeJobThread(JobThread):
 
     def _workers_to_fill(self) -> int:
         return max(super()._workers_to_fill(), sum(each.cores for each in self._machines or ()))
+
+    def machine_sizes(self, call: Call, python: str) -> list[MachineSize]:
+        """Return the sizes of the job's machines, awake or remembered. The first use waits for the offers."""
+        if self._machines is None:
+            self._threads.ask(self._survey(call), None)
+        asleep = [] if self._sleepers is None else self._sleepers.offers
+        return sizes_offered([*(self._machines or ()), *asleep], python, self.wish.labels)
+
+    def payable_core_seconds(self) -> int | None:
+        """Return about what the rest of a default budget buys; None if the user has set it, or it grows."""
+        if not self.settings.has_default_budget or is_in_group(self._connected.access):
+            return None
+        view = self.view()
+        return (int(view.budget) - int(view.spent)) // (max(self.usual_price(), 1) * FUEL_PER_CORE_SECOND)
 
     def priced_unit(self, call: Call, make: Callable[[Call], WorkUnit]) -> WorkUnit:
         """Return the unit of a call, with a price for its GPUs. The first such call waits for the offers."""

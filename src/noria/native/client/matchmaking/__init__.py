@@ -6,7 +6,7 @@ a group's machine that takes no calls at this hour.
 - `search.py` finds the miners whose offers fit a call, before a job locks any money. `consent.py` checks the
   call's destinations, and `software.py` its command and conda channels.
 - `view_wish.py` holds a view's options ``miners`` and ``labels``, and `labels.py` says which miners may be
-  asked for their labels.
+  asked for their labels. `sizes.py` tells a caller how large its calls may be.
 - `sleepers.py` decides whether a call waits, from the offers that `remembered.py` has kept. Meanwhile
   `opening_wait.py` keeps the job from opening, and `opening_record.py` shows the calls to other processes.
 """

@@ -1,0 +1,41 @@
+"""The sizes of the machines that an executor's calls may use, for callers that fit their calls to them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from noria.market.messages import NativeOffer
+from noria.native.gpus.prices import UNASKED_CORES_MAX
+from noria.native.shapes import shapes_of
+
+
+@dataclass(frozen=True, slots=True)
+class MachineSize:
+    """The most that one call can get of a machine. Nothing proves a miner's.
+
+    A GPU costs as much as `gpu_cores` cores. `seconds` is the longest time limit; 0 for any.
+    """
+
+    cores: int
+    memory_bytes: int
+    gpus: int = 0
+    gpu_cores: int = 0
+    seconds: int = 0
+
+
+def sizes_offered(offers: Iterable[NativeOffer], python: str, labels: frozenset[str]) -> list[MachineSize]:
+    """Return the sizes of the machines that have a version of Python and all the labels."""
+    return [
+        MachineSize(
+            shape.cores,
+            shape.memory_bytes,
+            len(shape.gpus),
+            min(offer.gpu_cores, UNASKED_CORES_MAX),
+            shape.seconds,
+        )
+        for offer in offers
+        if python in offer.pythons and labels.issubset(offer.labels)
+        for shape in shapes_of(offer)
+        if shape.cores
+    ]
