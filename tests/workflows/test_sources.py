@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from noria.workflows.activated import pin_file_of
 from noria.workflows.sources import BYTES_MAX, FILE_BYTES_MAX, FILES_MAX, ProjectSources
 from tests.native.conda.channel import Channel
 from tests.native.jails import require_jail
@@ -87,10 +88,10 @@ def test_jobs_read_a_source_that_nothing_names(tmp_path):
     assert done.stdout.count("small source files: 'Snakefile', 'plotrc'\n") == 1
 
 
-def test_a_created_environment_decides_the_packages_but_admits_no_pip(tmp_path):
+def test_a_created_environment_decides_the_packages_but_admits_no_folder_for_pip(tmp_path):
     require_jail()
     recipe = "channels: [tiny]\ndependencies:\n- tool\n"
-    folder = project_with(tmp_path, CREATED, {"plain.yml": recipe, "pip.yml": recipe + "- pip: [six]\n"})
+    folder = project_with(tmp_path, CREATED, {"plain.yml": recipe, "pip.yml": recipe + "- pip: [./own]\n"})
     record = tmp_path / "created/conda-meta/tool.json"
     record.parent.mkdir(parents=True)
     with Channel(tmp_path) as channel:
@@ -99,5 +100,19 @@ def test_a_created_environment_decides_the_packages_but_admits_no_pip(tmp_path):
         record.write_text(json.dumps({"url": channel.url + path, "sha256": sha256}))
         words = ["plain.txt", "pip.txt", *IN_JAIL, "--sdm", "conda", "--keep-going"]
         done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option)
-    assert "has a section for pip" in done.stdout
+    assert "has './own' for pip" in done.stdout
     assert (folder / "plain.txt").read_text() == "tool 1.0\n", done.stdout
+
+
+def test_an_environments_pins_include_what_pip_has_added_from_an_index(tmp_path, capsys):
+    sites = "lib/python3.10/site-packages"
+    for name, installer in {"a": "pip", "b": "conda", "c": "pip", "noria": "pip", "own": "uv"}.items():
+        (folder := tmp_path / sites / f"{name}-1.0.dist-info").mkdir(parents=True)
+        (folder / "INSTALLER").write_text(installer)
+    (folder / "direct_url.json").write_text("{}")
+    (tmp_path / "lib/python3.1").symlink_to("python3.10")
+    (tmp_path / "conda-meta").mkdir()
+    record = {"url": "c.conda", "files": [f"{sites}/c-1.0.dist-info/METADATA"]}
+    (tmp_path / "conda-meta/c.json").write_text(json.dumps(record))
+    assert pin_file_of(tmp_path).read_text() == "@EXPLICIT\nc.conda#\n# noria-pip: a==1.0\n"
+    assert "miners do not get own" in capsys.readouterr().err

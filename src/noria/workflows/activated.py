@@ -6,14 +6,17 @@ import hashlib
 import os
 import shutil
 from collections.abc import Iterable
+from importlib.metadata import PathDistribution
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from noria.native.client.conda.recipes import EXPLICIT
+from noria.native.client.conda.recipes import EXPLICIT, PIP_PIN
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.system import is_linux
+from noria.primitives.voice import tell
+from noria.work.distributions import normalised
 from noria.workflows.errors import RuleRefused
 from noria.workflows.listing import STATE
 
@@ -24,6 +27,7 @@ class _Record(msgspec.Struct, frozen=True):
     url: str
     sha256: str | None = None
     md5: str | None = None
+    files: tuple[str, ...] = ()
 
 
 def activated_with(programs: Iterable[str]) -> Path | None:
@@ -47,7 +51,27 @@ def pin_file_of(prefix: Path) -> Path:
     if not records:
         raise RuleRefused(f"the folder {prefix} holds no conda packages: {remedy}")
     lines = sorted(f"{record.url}#{record.sha256 or record.md5 or ''}\n" for record in records)
+    lines += [f"{PIP_PIN}{pin}\n" for pin in _pip_pins(prefix, records)]
     return lasting_copy("pin.txt", "".join([f"{EXPLICIT}\n", *lines]).encode())
+
+
+def _pip_pins(prefix: Path, records: Iterable[_Record]) -> list[str]:
+    """Return the packages that pip or its like has added from an index."""
+    # Some of conda's own packages name pip as their installer.
+    condas = {Path(file).parent.name for one in records for file in one.files if file.endswith("/METADATA")}
+    pins = []
+    for folder in sorted({one.resolve() for one in prefix.glob("lib/python*/site-packages/*.dist-info")}):
+        found = PathDistribution(folder)
+        name, _, version = folder.stem.partition("-")
+        is_condas = folder.name in condas or "conda" in (found.read_text("INSTALLER") or "conda")
+        # The index's package of Noria's name is a stranger's, and jobs do not need ours.
+        if is_condas or normalised(name) == "noria":
+            continue
+        if (folder / "direct_url.json").exists():
+            tell(f"{prefix}: miners do not get {name}, which is from a URL or a folder: send its code")
+        else:
+            pins.append(f"{name}=={version}")
+    return pins
 
 
 def lasting_copy(name: str, content: bytes) -> Path:

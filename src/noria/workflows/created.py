@@ -9,6 +9,7 @@ from typing import Any
 from snakemake.logging import logger
 
 from noria.native.client.conda.option import CondaLocks
+from noria.native.client.conda.pip_section import requirements_of
 from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.native.conda.channels import own_channels, public_url
 from noria.workflows.activated import pin_file_of
@@ -25,14 +26,15 @@ def as_created(dag: Any, spec: Any, file: Path) -> Path:
         return file
     subdir = CondaLocks(is_local=dag.workflow.executor_settings.local).subdir
     try:
-        # A file with a section for pip must still be refused.
         recipe = recipe_of_text(read_text(file), subdir)
+        # A file that asks pip for a URL or a folder must still be refused.
+        requirements_of(recipe.pip, file.parent)
         pins = pin_file_of(prefix)
+        urls = recipe_of_text(pins.read_text(), subdir).specs
     except (RecipeError, RuleRefused):
         return file
     channels = [own_channels().get(name, public_url(name)) for name in (*recipe.channels, "conda-forge")]
     folders = tuple(f"{channel}/{folder}/" for channel in channels for folder in (subdir, "noarch"))
-    _, *urls = pins.read_text().splitlines()
     if recipe.is_explicit or recipe.variables or not all(url.startswith(folders) for url in urls):
         return file
     logger.info(f"noria: jobs with {normal_name(file)} get exactly the packages of {normal_name(prefix)}")

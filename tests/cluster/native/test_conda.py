@@ -1,5 +1,6 @@
 """Conda archives that a miner downloads for its agents, and the agents that may get such a call."""
 
+import hashlib
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +19,8 @@ from noria.native.miner.places import unfit_reason
 from tests.cluster.harness import result_of, until
 from tests.cluster.native.world import FEATURES, a_call, a_world, an_agent, returned
 from tests.native.conda.channel import SUBDIR, Channel
+from tests.native.conda.pythons import add_python
+from tests.native.package_index import publish as publish
 
 ABLE = FEATURES | {MIRROR, CONDA, f"{CONDA}:{SUBDIR}"}
 LINE = f"tiny/linux-64/tool-1-0.conda#{'0' * 64}"
@@ -51,6 +54,19 @@ async def test_agents_get_a_lock_from_their_miner_which_downloads_it_once(world,
         await agent.stop()
     assert len(channel.downloads) == len(lock)
     assert not world.cluster.fleet.snapshot().dropped
+
+
+@pytest.mark.long
+async def test_agents_get_a_lock_s_wheels_from_their_miner(world, channel, publish, tmp_path):
+    publish("tiny", "1.0", files={"tiny.py": "print('from pip')"})
+    [wheel] = (tmp_path / "index").iterdir()
+    lock = (*add_python(channel), f"pip/{wheel.name}#{hashlib.sha256(wheel.read_bytes()).hexdigest()}")
+    for _ in range(2):
+        agent = await world.add_agent(features=ABLE)
+        run = world.start(command=("python", "-m", "tiny"), conda=lock)
+        assert await returned(run) == (b"from pip\n", {})
+        await agent.stop()
+        wheel.unlink(missing_ok=True)
 
 
 @pytest.mark.long

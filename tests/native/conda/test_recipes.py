@@ -74,7 +74,25 @@ BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for 
         ("dependencies:\n\t- a\n", "no valid YAML in line 2"),
         ("name:\xa0x\ndependencies:\n - a\n", "no-break spaces"),
         ("dependencies: [a]\ndependencies: [b]\n", "repeats `dependencies:` in line 2"),
-        ("dependencies:\n  - pip:\n    - torch\n", "section for pip.*packages="),
+        ("dependencies:\n  - pip: [a]\n  - pip: [b]\n", "repeats `pip:` in line 3"),
+        ("dependencies:\n  - pip:\n    - pip: [a]\n", "no plain text for a package in line 3"),
+        *(
+            (f"dependencies:\n  - pip:\n    - {line}\n", words)
+            for words, lines in {
+                "no URL, repository": (
+                    "-e .",
+                    "./a",
+                    "a.whl",
+                    "git+https://a.test/a",
+                    "a @ https://a.test/a",
+                ),
+                "owners' index": ("--extra-index-url https://a.test", "-f wheels", "--no-index"),
+                "only -r applies": ("--pre", "a==1 --hash=sha256:00", "-c pins.txt"),
+                "such as .tabulate==": ("numpy=1.26", "a b"),
+                "includes 'absent.txt'": ("-r absent.txt",),
+            }.items()
+            for line in lines
+        ),
         ("dependencies:\n  - python: 3.11\n", "`python:` in line 2"),
         ("dependencies: [a]\nvariables: {PATH: /x}\n", "sets PATH"),
         ("dependencies: [a]\nvariables: [A=1]\n", "NAME: value"),

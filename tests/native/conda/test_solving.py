@@ -141,8 +141,8 @@ def test_a_silent_channel_ends_at_the_time_limit_or_with_ctrl_c(forge, monkeypat
     over = threading.Event()
     first = threading.Lock()
     tools = []
-    wait = solving._wait
-    monkeypatch.setattr(solving, "_wait", lambda tool, subject: tools.append(tool) or wait(tool, subject))
+    wait = solving.SolverClock._wait
+    monkeypatch.setattr(solving.SolverClock, "_wait", lambda own, tool: tools.append(tool) or wait(own, tool))
     monkeypatch.setattr(solving, "SOLVE_SECONDS", 60 if is_interrupted else 1)
 
     def hold(_):

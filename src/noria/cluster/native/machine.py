@@ -22,7 +22,7 @@ from noria.cluster.origins import ResultProvenance
 from noria.cluster.tickets import TicketsUnavailable
 from noria.native.calls import FOLDER_BYTES_MAX, OUTPUT_BYTES_MAX, Call
 from noria.native.conda import archives
-from noria.native.conda.locks import CondaArchive
+from noria.native.conda.locks import channels_of
 from noria.native.connections.destinations import AllowList
 from noria.native.machine import Machine
 from noria.native.miner.places import MachineCluster, MachineProfile, not_allowed, unfit_reason
@@ -102,7 +102,7 @@ class FleetMachine(MachineCluster):
         if missing := self._allowed.missing(call.connect):
             return _refused(f"this miner {not_allowed(missing)}")
         # An agent that has the lock already would not ask for its archives.
-        if channels := {CondaArchive.of(line).channel for line in call.conda} - self._channels.keys():
+        if channels := channels_of(call.conda) - self._channels.keys():
             return _refused(archives.not_allowed(min(channels)))
         offers = [each.offer for each in self._roster.candidates(self._fleet.snapshot())]
         work = CallWork(

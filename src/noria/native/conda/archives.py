@@ -1,4 +1,4 @@
-"""Download the archives of conda packages into the packages' cache. Nothing here looks into one."""
+"""Download a lock's archives and wheels into the packages' cache. Nothing here looks into one."""
 
 from __future__ import annotations
 
@@ -20,8 +20,9 @@ from urllib.error import HTTPError
 from urllib.parse import unquote, urlsplit
 
 from noria._core import MachineFailure
-from noria.native.conda.locks import LINE, CondaArchive
+from noria.native.conda.locks import ANY_LINE, CondaArchive, channels_of
 from noria.native.conda.supplier import ArchiveSupplier
+from noria.native.conda.wheels import fetch_wheel
 from noria.native.packages.cache import WheelCache
 from noria.native.packages.installer import checker
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
@@ -42,13 +43,16 @@ def not_allowed(channel: str) -> str:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class ChannelServers:
-    """The `ArchiveSupplier` that asks the servers of `channels`. No message has a part of a URL."""
+    """The `ArchiveSupplier` that asks the servers of `channels`, and the index. No message has a URL."""
 
     channels: Mapping[str, str]
 
     def fetch_archive(self, stop: threading.Event, line: str, file: Path, check: Callable[[], None]) -> None:
         """Download an archive in another thread, because no timeout covers the resolution of a name."""
         archive = CondaArchive.of(line)
+        if archive.is_wheel:
+            fetch_wheel(archive, file, check)
+            return
         url = f"{self.channels[archive.channel]}/{archive.subdir}/{archive.file}"
         abandoned = threading.Event()
         download = call_in_daemon(lambda: _download(url, file, abandoned), "noria-conda")
@@ -98,10 +102,10 @@ def open_archive(
     CancelledError
         After `stop` is set.
     """
-    if not re.fullmatch(LINE, line):
+    if not re.fullmatch(ANY_LINE, line):
         raise MachineFailure(f"{line!r:.100} is not a line of a conda lock")
-    if (channel := CondaArchive.of(line).channel) not in channels:
-        raise MachineFailure(not_allowed(channel))
+    if refused := channels_of([line]) - channels.keys():
+        raise MachineFailure(not_allowed(min(refused)))
     with ExitStack() as held:
         return cached_archive(packages, ChannelServers(channels), line, stop, checker(stop), held).open("rb")
 
@@ -114,8 +118,8 @@ def _check_hash(file: Path, archive: CondaArchive, check: Callable[[], None]) ->
             digest.update(piece)
     if digest.hexdigest() != archive.sha256:
         raise MachineFailure(
-            f"{archive.file} from {archive.channel} does not have the SHA-256 hash of the lock: "
-            "make the lock again, or ask the machine's owner to check the channel's server"
+            f"{archive.file} from {archive.channel or 'the index'} does not have the SHA-256 hash of the "
+            "lock: make the lock again, or ask the machine's owner to check that server"
         )
 
 

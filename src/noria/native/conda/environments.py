@@ -21,7 +21,7 @@ from noria._core import MachineFailure
 from noria.native.calls import Call
 from noria.native.conda.archives import ChannelServers, cached_archive, not_allowed
 from noria.native.conda.channels import INSTALL_EXTRA, has_rattler, own_subdir, public_url
-from noria.native.conda.locks import NOARCH, CondaArchive, meets_need
+from noria.native.conda.locks import NOARCH, CondaArchive, channels_of, meets_need
 from noria.native.conda.own_cache import own_cache
 from noria.native.conda.setup_jail import Activation, SetUpJail, cannot_install
 from noria.native.conda.supplier import ArchiveSupplier
@@ -121,7 +121,7 @@ class CondaEnvironments:
             After the run is stopped.
         """
         lock = sorted(set(call.conda))
-        self._check(list(map(CondaArchive.of, lock)))
+        self._check([each for each in map(CondaArchive.of, lock) if not each.is_wheel])
         try:
             cache = own_cache() if self._packages is None else self._packages.cache
             folder = cache.wheel([FORMAT, *lock], held)
@@ -138,6 +138,9 @@ class CondaEnvironments:
         return JailConda(folder / "prefix", activation.search, activation.programs, variables)
 
     def _check(self, archives: Sequence[CondaArchive]) -> None:
+        # Wheels alone would get a set-up jail from an owner who has allowed no channel.
+        if not archives:
+            raise cannot_install("its lock has only wheels: make the lock again")
         for archive in archives:
             if not self._takes_all and archive.channel not in self._channels:
                 raise MachineFailure(not_allowed(archive.channel))
@@ -191,9 +194,8 @@ class CondaEnvironments:
             run.note = progress.step
 
         on_step = partial(setattr, progress, "step")
-        names = {CondaArchive.of(line).channel for line in lock}
         supplier = self._supplier or ChannelServers(
-            {n: self._channels.get(n) or public_url(n) for n in names}
+            {n: self._channels.get(n) or public_url(n) for n in channels_of(lock)}
         )
         with ExitStack() as held:
             # The archives come first, because a claim that waits for another could wait for ever.

@@ -51,7 +51,7 @@ def link() -> list[Any]:
 
     records = []
     index = Path("/tmp/index.json")
-    for archive in sorted(ARCHIVES.iterdir()):
+    for archive in sorted(set(ARCHIVES.iterdir()) - set(ARCHIVES.glob("*.whl"))):
         try:
             index.write_text(rattler.IndexJson.from_package_archive(archive).to_json())
             facts = rattler.PackageRecord.from_index_json(index)
@@ -123,6 +123,19 @@ def run_scripts(records: list[Any]) -> None:
         (PREFIX / ".messages.txt").unlink(missing_ok=True)
 
 
+def install_wheels() -> None:
+    """Let the environment's own pip install the wheels, as conda does. It removes what they replace."""
+    # With a path in place of a name, pip would record the package as one from a local file.
+    pins = sorted("==".join(wheel.name.split("-")[:2]) for wheel in ARCHIVES.glob("*.whl"))
+    if not pins:
+        return
+    step(f"installing {len(pins)} packages with pip")
+    command = [f"{PREFIX}/bin/python", "-I", "-m", "pip", "--isolated", "install", "--quiet", "--no-index"]
+    command += ["--no-deps", "--force-reinstall", "--no-compile", "--no-cache-dir", "--only-binary=:all:"]
+    command += ["--disable-pip-version-check", f"--find-links={ARCHIVES}", *pins]
+    run_activated(shlex.join(command), {}, "its pip")
+
+
 def compile_python() -> None:
     """Write the bytecode that no call could. As in conda, files that do not compile are left alone."""
     for sites in {one.resolve() for one in PREFIX.glob("lib/python*/site-packages")}:
@@ -148,6 +161,7 @@ def activate() -> dict[str, str]:
 def set_up() -> dict[str, object]:
     """Make the environment, and describe it."""
     run_scripts(link())
+    install_wheels()
     compile_python()
     variables = activate()
     # The machine's folders may change while the environment stays, so each jail adds them itself.

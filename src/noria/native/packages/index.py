@@ -40,25 +40,40 @@ class PackageIndex:
 
     def __init__(self, python: Interpreter) -> None:
         self._pip = python.pip()
-        files = _settings_files(Path(self._pip[0]))
-        variables = {name: value for name, value in os.environ.items() if value}
         # pip gets all settings as variables. It would overlook a private index in the section `install`, or
         # in the file of the miner's environment under another Python, and take a stranger's package.
-        settings = _section(files, "global") | _section(files, "download") | _section(files, "install")
-        self._variables = settings = settings | variables | PIP_VARIABLES
+        self._variables = settings = pip_settings(Path(self._pip[0])) | PIP_VARIABLES
         sources = [f"{name}={settings[name]}" for name in SOURCE_VARIABLES if name in settings]
         self.identity = [blake3(os.fsencode(_CREDENTIALS.sub("", source))).hex() for source in sources]
 
     def download(
-        self, lines: Sequence[str], folder: Path, check: Callable[[], None], platform: Sequence[str] = ()
+        self,
+        lines: Sequence[str],
+        folder: Path,
+        check: Callable[[], None],
+        platform: Sequence[str] = (),
+        *,
+        sha256: str = "",
+        remedy: str = "",
     ) -> list[Path]:
-        """Return a wheel for each requirement, in a new subfolder of `folder`, or raise `NoWheel`."""
+        """Return a wheel for each requirement, in a new subfolder of `folder`, or raise `NoWheel`.
+
+        With `sha256`, pip takes the file that has this hash, even if it would prefer another build.
+        """
         target = folder / "downloads"
         listed = ", ".join(lines)
         log = folder / "pip.log"
         options = [*PIP_OPTIONS, *platform, "--dest", str(target), "--log", str(log)]
+        command = [*self._pip, "download", *options]
+        if sha256:
+            # Only a file can give pip a hash.
+            hashed = folder / "hashed.txt"
+            hashed.write_text("".join(f"{line} --hash=sha256:{sha256}\n" for line in lines))
+            command += ["--requirement", str(hashed)]
+        else:
+            command += lines
         try:
-            run_tool([*self._pip, "download", *options, *lines], self._variables, listed, folder, check)
+            run_tool(command, self._variables, listed, folder, check, remedy)
         except WheelAbsent as error:
             if problem := _index_problem(log):
                 raise NoWheel(
@@ -70,6 +85,13 @@ class PackageIndex:
         if files.keys() != set(map(name_in, lines)):
             raise NoWheel(f"pip has not downloaded one wheel for {listed}")
         return [files[name_in(line)] for line in lines]
+
+
+def pip_settings(program: Path) -> dict[str, str]:
+    """Return this process's variables, with what ``pip install`` under `program` would read in files."""
+    files = _settings_files(program)
+    settings = _section(files, "global") | _section(files, "download") | _section(files, "install")
+    return settings | {name: value for name, value in os.environ.items() if value}
 
 
 def _index_problem(log: Path) -> str:

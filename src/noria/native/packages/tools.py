@@ -31,7 +31,12 @@ class WheelAbsent(NoWheel):
 
 
 def run_tool(
-    command: Sequence[str], variables: Mapping[str, str], line: str, folder: Path, check: Callable[[], None]
+    command: Sequence[str],
+    variables: Mapping[str, str],
+    line: str,
+    folder: Path,
+    check: Callable[[], None],
+    remedy: str = "",
 ) -> None:
     """Run a command for the requirement `line` in `folder`, or raise `NoWheel`. `check` may end it."""
     with tempfile.TemporaryFile("w+", errors="replace", dir=folder) as log:
@@ -58,7 +63,7 @@ def run_tool(
             log.seek(0)
             last = "\n".join(_URL.sub("the index", one[:1000]).rstrip()[:140] for one in deque(log, 2))
             failure = WheelAbsent if "No matching distribution" in last else NoWheel
-            raise failure(f"pip cannot install {line} as a wheel. {_remedy(line)}\n{last}")
+            raise failure(f"pip cannot install {line} as a wheel. {remedy or _remedy(line)}\n{last}")
 
 
 def name_in(line: str) -> str:

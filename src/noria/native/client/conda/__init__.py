@@ -1,7 +1,13 @@
 """The option ``conda``: what a user has written becomes a lock, once.
 
-`recipes` reads a file or a list of packages. `solving` turns such a recipe into a lock, in a process of its
-own (`solve_tool`). `lock_files` stores a lock, and `option` joins these steps.
+A *recipe* leaves versions open, and a *lock* names each file with its hash. Only the client solves, so all
+miners install the same files.
+
+`recipes` reads a file or a list of packages, and `pip_section` what a file asks of pip. `solving` turns such
+a recipe into a lock with py-rattler (`solve_tool`), and `pip_solving` adds the wheels with uv. Each solver
+has a process of its own (`solver_process`). `lock_files` stores a lock, and `option` joins these steps.
+
+A lock names no server, and lasts until its recipe changes. No package's code runs on the client.
 """
 
 from noria.native.client.conda.option import CondaChoice, CondaLocks, CondaOption, lock_of, source_of

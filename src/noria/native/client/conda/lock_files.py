@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from noria.native.client.conda.pip_section import IncludedFiles
 from noria.native.client.conda.recipes import RecipeError, read_text
 from noria.native.conda.locks import Lock
 from noria.primitives.disk.files import write_atomically
@@ -36,13 +37,14 @@ class LockedEnvironment:
 class LockOrigin(msgspec.Struct, frozen=True):
     """The hashes of a file's text, of its `CondaRecipe`, and of the `LockedEnvironment` that they gave.
 
-    An equal text needs no parser, which a submitted script may lack.
+    An equal text with equal `included` files needs no parser, which a submitted script may lack.
     """
 
     text: str
     recipe: str
     digest: str
     variables: tuple[tuple[str, str], ...] = ()
+    included: IncludedFiles = ()
 
 
 def parse_lock(text: str) -> tuple[LockOrigin, LockedEnvironment]:

@@ -20,6 +20,7 @@ from noria.native.client.conda.lock_files import (
     read_lock,
     write_lock,
 )
+from noria.native.client.conda.pip_section import are_unchanged, requirements_of
 from noria.native.client.conda.recipes import (
     CondaRecipe,
     RecipeError,
@@ -147,7 +148,8 @@ class CondaLocks:
         shown = lock_path(Path(file.name), target)
         text_digest = hashlib.sha256(file.text.encode()).hexdigest()
         origin, stored = read_lock(place) or (None, LockedEnvironment())
-        if origin is not None and origin.text == text_digest:
+        folder = file.path.parent
+        if origin is not None and origin.text == text_digest and are_unchanged(origin.included, folder):
             self._keep(USED + origin.recipe, target, stored)
             return stored
         try:
@@ -156,6 +158,8 @@ class CondaLocks:
             # A script's jail usually lacks PyYAML, and installing that would not help.
             refuse_in_script(target)
             raise
+        requirements, included = requirements_of(recipe.pip, folder)
+        recipe = replace(recipe, pip=requirements)
         if lock := stated_lock(recipe):
             return LockedEnvironment(lock)
         is_current = origin is not None and origin.recipe == recipe.digest
@@ -171,7 +175,7 @@ class CondaLocks:
             tell(f"{file.name} has changed since its lock was made")
         lock = solve(recipe, target, file.name) if earlier is None else earlier.lock
         environment = LockedEnvironment(lock, recipe.variables)
-        origin = LockOrigin(text_digest, recipe.digest, environment.digest, recipe.variables)
+        origin = LockOrigin(text_digest, recipe.digest, environment.digest, recipe.variables, included)
         self._keep(USED + recipe.digest, target, environment)
         try:
             write_lock(place, origin, environment)

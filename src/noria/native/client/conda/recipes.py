@@ -25,10 +25,8 @@ if TYPE_CHECKING:
 FILE_BYTES_MAX: Final = 256 << 10
 CHANNELS_MAX: Final = 16
 EXPLICIT: Final = "@EXPLICIT"
-PIP: Final = (
-    "has a section for pip, which miners do not run: list these packages among conda's, since conda-forge "
-    "has most of them, or install them here and name them in packages= or --packages"
-)
+PIP_PIN: Final = "# noria-pip: "
+"""Precedes ``name==version`` of a wheel in an explicit lock. Conda takes the line for a comment."""
 _KEYS: Final = ("channels", "dependencies", "variables")
 _IDLE_KEYS: Final = ("name", "prefix", "platforms", "category")
 _SYSTEMS: Final = "linux|linux64|unix|x86_64|aarch64|win|win32|win64|osx|osx64|arm64|ppc64le"
@@ -57,6 +55,8 @@ class CondaRecipe:
     ----------
     specs
         Conda's match specifications, or the URLs of archives if the recipe `is_explicit`.
+    pip
+        The lines of the ``pip:`` section. Those of an explicit recipe are complete, and need no others.
     notes
         What the user should know of how the file was read.
     """
@@ -66,11 +66,13 @@ class CondaRecipe:
     is_explicit: bool = False
     variables: tuple[tuple[str, str], ...] = ()
     notes: tuple[str, ...] = ()
+    pip: tuple[str, ...] = ()
 
     @property
     def digest(self) -> str:
         """Covers all that decides the lock, so a new comment or another order needs no new one."""
-        return hashlib.sha256(json.dumps([sorted(self.specs), self.channels]).encode()).hexdigest()
+        decisive = [sorted(self.specs), self.channels, *sorted(self.pip)]
+        return hashlib.sha256(json.dumps(decisive).encode()).hexdigest()
 
 
 def read_text(path: Path) -> str:
@@ -106,7 +108,8 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
     """Return the recipe in a file's text for the platform `subdir`, or raise `RecipeError`."""
     lines = [line for line in map(str.strip, text.split("\n")) if line and not line.startswith("#")]
     if EXPLICIT in lines:
-        return CondaRecipe(_specs(line for line in lines if line != EXPLICIT), is_explicit=True)
+        pins = tuple(line.removeprefix(PIP_PIN) for line in text.split("\n") if line.startswith(PIP_PIN))
+        return CondaRecipe(_specs(line for line in lines if line != EXPLICIT), is_explicit=True, pip=pins)
     sections = _mapping(_document(text))
     if "dependencies" not in sections:
         raise RecipeError(
@@ -114,11 +117,17 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
             "`conda list --explicit --sha256`"
         )
     notes = [f"ignores `{key:.40}:`" for key in sections if key not in (*_KEYS, *_IDLE_KEYS)][:8]
-    specs = _dependencies(sections["dependencies"], text, subdir, notes)
+    entries = _sequence(sections["dependencies"], "dependencies")
+    specs = _dependencies(entries, text, subdir, notes)
+    pip = _dependencies(_pip_entries(entries), text, subdir, notes)
+    if pip:
+        # As in conda. It brings Python, and changes nothing if the file has a pip.
+        specs.append("pip")
     channels = tuple(_text(each, "a channel") for each in _sequence(sections.get("channels"), "channels"))
     if len(channels) > CHANNELS_MAX:
         raise RecipeError(f"has more than {CHANNELS_MAX} channels: remove some")
-    return CondaRecipe(_specs(specs), channels, False, _variables(sections.get("variables")), tuple(notes))
+    variables = _variables(sections.get("variables"))
+    return CondaRecipe(_specs(specs), channels, False, variables, tuple(notes), tuple(pip))
 
 
 def _specs(given: Iterable[object]) -> tuple[str, ...]:
@@ -190,10 +199,19 @@ def _text(node: yaml.Node, what: str) -> str:
     return node.value
 
 
-def _dependencies(node: yaml.Node, text: str, subdir: str, notes: list[str]) -> list[str]:
+def _pip_entries(dependencies: list[yaml.Node]) -> list[yaml.Node]:
+    sections = [found["pip"] for found in map(_mapping, dependencies) if "pip" in found]
+    if len(sections) > 1:
+        raise RecipeError(f"repeats `pip:` {_line(sections[1])}: join the two")
+    entries = _sequence(sections[0], "pip") if sections else []
+    for entry in entries:
+        _text(entry, "a package")
+    return entries
+
+
+def _dependencies(entries: list[yaml.Node], text: str, subdir: str, notes: list[str]) -> list[str]:
     """Return the packages for a platform. Selectors are mamba's ``sel(linux):`` and ``# [linux]``."""
     specs = []
-    entries = _sequence(node, "dependencies")
     if len(entries) > 2 * LOCK_LINES_MAX:
         raise RecipeError(f"has more than {LOCK_LINES_MAX} packages: divide it between the calls")
     for entry in entries:
@@ -218,11 +236,10 @@ def _selected(entry: yaml.Node, subdir: str) -> list[str]:
     for key, value in _mapping(entry).items():
         selector = key.removeprefix("sel(").removesuffix(")")
         if key == "pip":
-            if not _is_blank(value):
-                raise RecipeError(PIP)
-        elif key != f"sel({selector})" or not _SELECTOR.fullmatch(selector):
+            continue
+        if key != f"sel({selector})" or not _SELECTOR.fullmatch(selector):
             raise RecipeError(f"has `{key:.40}:` {_line(entry)} in place of a package: correct or remove it")
-        elif _holds(selector, subdir):
+        if _holds(selector, subdir):
             specs.append(_text(value, "a package"))
     return specs
 

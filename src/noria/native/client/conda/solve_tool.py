@@ -9,15 +9,28 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import signal
 import sys
+from contextlib import suppress
+from importlib.metadata import PathDistribution
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import rattler
 from rattler import exceptions
 from rattler.networking import Client, RetryMiddleware
+from rattler.package_streaming import PackageArchive
 
 SILENCE_SECONDS = 120
+READERS_MAX = 6
+"""Each may hold a whole archive on the disk, if its server sends no ranges."""
+READ_ATTEMPTS = 3
+METADATA = re.compile(
+    r"(?P<folder>(?:lib/python[^/]+/)?site-packages/[^/]+\.(?:dist-info|egg-info|egg/EGG-INFO))"
+    r"(?:/(?P<file>METADATA|PKG-INFO|requires\.txt))?"
+)
 
 
 async def records_for(request: dict[str, Any]) -> list[rattler.RepoDataRecord]:
@@ -56,6 +69,52 @@ async def records_for(request: dict[str, Any]) -> list[rattler.RepoDataRecord]:
     )
 
 
+async def distributions_in(url: str) -> list[dict[str, Any]]:
+    """Return what pip would see of an archive. Its name cannot tell: ``pytorch`` installs ``torch``."""
+    archive = await PackageArchive.from_url(Client([RetryMiddleware(2)], timeout=SILENCE_SECONDS), url)
+    listing = await archive.read_file("info/paths.json")
+    # Very old archives have no such list.
+    paths = [one["_path"] for one in json.loads(listing)["paths"]] if listing else await archive.list_files()
+    matches = list(filter(None, map(METADATA.fullmatch, paths)))
+    contents = await archive.read_files(each[0] for each in matches) if matches else {}
+    found = []
+    for name in {each["folder"] for each in matches}:
+        with TemporaryDirectory() as folder:
+            for each in matches:
+                if each["folder"] == name:
+                    text = (contents[each[0]] or b"").decode(errors="replace")
+                    Path(folder, each["file"] or "PKG-INFO").write_text(text, "utf-8")
+            if not any(Path(folder, file).exists() for file in ("METADATA", "PKG-INFO")):
+                continue
+            one = PathDistribution(Path(folder))
+            facts = {key: one.metadata.get_all(key, [""])[0] for key in ("name", "version")}
+            found.append({**facts, "requires": one.requires or []})
+    return found
+
+
+async def distributions_of(urls: list[str]) -> dict[str, Any]:
+    """Return the Python distributions in these archives, or a problem."""
+    turn = asyncio.Semaphore(READERS_MAX)
+
+    async def read(url: str) -> list[dict[str, Any]]:
+        async with turn:
+            for _ in range(READ_ATTEMPTS - 1):
+                with suppress(OSError):
+                    return await distributions_in(url)
+            return await distributions_in(url)
+
+    try:
+        found = await asyncio.gather(*map(read, urls))
+    except OSError as error:
+        return {"kind": "channel", "problem": str(error)}
+    return {"distributions": [one for some in found for one in some]}
+
+
+def needs_python(record: rattler.RepoDataRecord) -> bool:
+    """Return whether a package may have Python distributions. Reading the others would only cost time."""
+    return any(re.match(r"python(_abi)?(?![\w.-])", each) for each in record.depends)
+
+
 def answer(request: dict[str, Any]) -> dict[str, Any]:
     """Return the archives, or the kind and the text of a problem."""
     for spec in request["specs"]:
@@ -77,7 +136,8 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
         # A channel may keep its archives elsewhere. Its own URL in a record has no password.
         place = urls.index(f"{base}/" if f"{base}/" in urls else each.channel or "")
         archives.append((place, f"{subdir}/{file}", (each.sha256 or b"").hex(), (each.md5 or b"").hex()))
-    return {"archives": archives}
+    readable = [each.url for each in records if request["reads_metadata"] and needs_python(each)]
+    return {"archives": archives, **asyncio.run(distributions_of(readable))}
 
 
 if __name__ == "__main__":

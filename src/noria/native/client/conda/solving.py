@@ -5,13 +5,10 @@ from __future__ import annotations
 import json
 import os
 import re
-import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryFile
 from typing import Final, Literal
 from urllib.parse import unquote
 
@@ -19,18 +16,18 @@ import msgspec
 
 from noria.market.requester.inside import current_grant
 from noria.native.client.conda.channel_names import USUAL, ChannelNames, shown, without_secrets
+from noria.native.client.conda.pip_solving import CondaDistribution, WheelSolver
 from noria.native.client.conda.recipes import CondaRecipe, RecipeError
+from noria.native.client.conda.solver_process import PROBLEM_CHARACTERS_MAX, SolverClock
 from noria.native.conda.channels import CHANNELS_VARIABLE, INSTALL_EXTRA, has_rattler
 from noria.native.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS
 from noria.primitives.voice import tell
 
 TOOL: Final = Path(__file__).with_name("solve_tool.py")
 SOLVE_SECONDS: Final = 600
-REPORT_SECONDS: Final = 20
 SYSTEM: Final = (("__unix", "0", "0"), ("__linux", "4.18", "0"), ("__glibc", "2.28", "0"))
 CUDA: Final = "12.0"
 """A driver for any CUDA 12 runs the builds for all of them, and so does a newer one."""
-PROBLEM_CHARACTERS_MAX: Final = 1500
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +57,7 @@ class SolveTarget:
 class _ToolAnswer(msgspec.Struct, frozen=True):
     archives: tuple[tuple[int, str, str, str], ...] = ()
     """For each, its channel's place in the request, its path there, its SHA-256 and its MD5."""
+    distributions: tuple[CondaDistribution, ...] = ()
     kind: Literal["", "spec", "conflict", "channel"] = ""
     problem: str = ""
 
@@ -70,7 +68,7 @@ class _ToolAnswer(msgspec.Struct, frozen=True):
 
 def stated_lock(recipe: CondaRecipe) -> tuple[str, ...]:
     """Return the lock of an explicit recipe that has all its SHA-256 hashes; otherwise nothing."""
-    if not recipe.is_explicit:
+    if not recipe.is_explicit or recipe.pip:
         return ()
     hashes = _stated_hashes(recipe, ChannelNames())
     return _lock(hashes) if all(len(each) == 64 for each in hashes.values()) else ()
@@ -93,13 +91,24 @@ def solve(recipe: CondaRecipe, target: SolveTarget, subject: str) -> tuple[str, 
         raise RecipeError(f"has no current lock, and solving needs py-rattler: {INSTALL_EXTRA}")
     names = ChannelNames()
     if recipe.is_explicit:
-        return _completed(_stated_hashes(recipe, names), names, target, subject)
-    channels, specs = _request(recipe, names, subject)
-    urls = list(map(names.url_of, channels))
-    answer = _ask(urls, specs, [target.subdir, NOARCH], target, subject, is_explicit=False)
-    if answer.kind:
-        raise RecipeError(_explain(answer, channels, target))
-    return _lock({path: sha256 for path, (sha256, _) in answer.hashes(channels).items()})
+        lock = _completed(_stated_hashes(recipe, names), names, target, subject)
+        provided: Sequence[CondaDistribution] = ()
+    else:
+        channels, specs = _request(recipe, names, subject)
+        urls = list(map(names.url_of, channels))
+        subdirs = [target.subdir, NOARCH]
+        answer = _ask(urls, specs, subdirs, target, subject, reads_metadata=bool(recipe.pip))
+        if answer.kind:
+            raise RecipeError(_explain(answer, channels, target))
+        lock = _lock({path: sha256 for path, (sha256, _) in answer.hashes(channels).items()})
+        provided = answer.distributions
+    if not recipe.pip:
+        return lock
+    tell(f"{subject}: choosing the wheels for pip")
+    solver = WheelSolver.for_lock(lock, SolverClock(subject, SOLVE_SECONDS))
+    wheels = solver.exactly(recipe.pip) if recipe.is_explicit else solver.beside(provided, recipe.pip)
+    _check_count(len(lock) + len(wheels))
+    return tuple(sorted([*lock, *wheels]))
 
 
 def _request(recipe: CondaRecipe, names: ChannelNames, subject: str) -> tuple[list[str], list[str]]:
@@ -158,6 +167,8 @@ def _completed(
 ) -> tuple[str, ...]:
     """Look up the SHA-256 hashes that an explicit lock lacks."""
     lacking = [path for path, digest in hashes.items() if len(digest) < 64]
+    if not lacking:
+        return _lock(hashes)
     channels = sorted({path.split("/")[0] for path in lacking})
     subdirs = sorted({path.split("/")[1] for path in lacking} | {NOARCH})
     urls = list(map(names.url_of, channels))
@@ -178,14 +189,17 @@ def _completed(
     return _lock(hashes | found)
 
 
+def _check_count(count: int) -> None:
+    if count > LOCK_LINES_MAX:
+        raise RecipeError(
+            f"needs {count:,} packages, but a call has at most {LOCK_LINES_MAX}: divide it between the calls"
+        )
+
+
 def _lock(hashes: dict[str, str]) -> tuple[str, ...]:
     if not hashes:
         raise RecipeError("needs no package: add one, or remove the option")
-    if len(hashes) > LOCK_LINES_MAX:
-        raise RecipeError(
-            f"needs {len(hashes):,} packages, but a call has at most {LOCK_LINES_MAX}: divide it between the "
-            "calls"
-        )
+    _check_count(len(hashes))
     for path, sha256 in hashes.items():
         if not re.fullmatch(LINE, f"{path}#{sha256}"):
             raise RecipeError(
@@ -201,45 +215,23 @@ def _ask(
     target: SolveTarget,
     subject: str,
     *,
-    is_explicit: bool,
+    is_explicit: bool = False,
+    reads_metadata: bool = False,
 ) -> _ToolAnswer:
     """Run the tool. Any exception, such as Ctrl-C's, ends it."""
     request = {"channels": urls, "specs": specs, "subdirs": subdirs, "system": target.system}
     tell(f"{subject}: {'looking up its hashes' if is_explicit else f'solving for {target}'}")
-    pipe = subprocess.PIPE
-    with TemporaryFile() as given:
-        given.write(
-            json.dumps({**request, "is_explicit": is_explicit, "seconds": 2 * SOLVE_SECONDS}).encode()
-        )
-        given.seek(0)
-        with subprocess.Popen([sys.executable, "-P", TOOL], stdin=given, stdout=pipe, stderr=pipe) as tool:
-            try:
-                output, log = _wait(tool, subject)
-            finally:
-                tool.kill()
+    modes = {"is_explicit": is_explicit, "reads_metadata": reads_metadata, "seconds": 2 * SOLVE_SECONDS}
+    given = json.dumps(request | modes).encode()
+    tool = SolverClock(subject, SOLVE_SECONDS).run([sys.executable, "-P", str(TOOL)], given)
     try:
-        return msgspec.json.decode(output, type=_ToolAnswer)
+        return msgspec.json.decode(tool.stdout, type=_ToolAnswer)
     except msgspec.MsgspecError:
-        last = " ".join(without_secrets(log.decode(errors="replace")).split())[-300:]
+        last = " ".join(without_secrets(tool.stderr.decode(errors="replace")).split())[-300:]
         raise RecipeError(
             f"has made the solver fail with status {tool.returncode} ({last}): check the file, the free "
             "memory, and that py-rattler has version 0.30"
         ) from None
-
-
-def _wait(tool: subprocess.Popen[bytes], subject: str) -> tuple[bytes, bytes]:
-    start = time.monotonic()
-    while True:
-        try:
-            return tool.communicate(timeout=min(REPORT_SECONDS, SOLVE_SECONDS))
-        except subprocess.TimeoutExpired:
-            seconds = time.monotonic() - start
-        if seconds >= SOLVE_SECONDS:
-            raise RecipeError(
-                f"was not solved within {SOLVE_SECONDS} s: check the network, or pin the versions of its "
-                "main packages"
-            )
-        tell(f"{subject}: still solving after {seconds:.0f} s")
 
 
 def _explain(answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget) -> str:
