@@ -90,7 +90,7 @@ def test_neither_a_call_nor_a_miner_can_flood_the_error():
     assert "".join(notes).replace("\n", "").isprintable()
 
 
-@pytest.mark.parametrize("name", ["", "/tmp/x", "../x", "a/../..", "*.log", "a\n", 3])
+@pytest.mark.parametrize("name", ["", "/", "../..", "a/../..", "*.log", "a\n", 3])
 def test_a_path_that_could_keep_nothing_is_refused(name):
     with pytest.raises(InvalidOption, match="keep_on_failure"):
         kept_paths([name])

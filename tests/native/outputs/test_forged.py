@@ -14,6 +14,7 @@ from noria.client.files import output
 from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery import outputs as delivery
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.outside import OutsideNames
 from noria.client.files.views import ViewFiles
 from noria.cluster.native.offers import MIRROR, need_of, place_of
 from noria.market.requester.lifecycle.warnings import MachineTrouble
@@ -37,13 +38,27 @@ CALL = Call(1, 64 << 20, 1, b"", ("true",), outputs=("a",))
 @pytest.fixture(autouse=True)
 def _files(project, monkeypatch):
     monkeypatch.syspath_prepend(project)
-    for name in ("data/a", "data/.env", "part/sent", "part/secret", "secret", "out/old", "a"):
+    for name in (
+        "data/a",
+        "data/.env",
+        "part/sent",
+        "part/secret",
+        "secret",
+        "out/old",
+        "a",
+        "../raw/a",
+        "../raw/.env",
+    ):
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).write_text(name)
 
 
 def unit_of(files, outputs=None):
     return ViewFiles(ExecutorFiles(keeps_tmp=True), files, outputs).call(None)[2]
+
+
+def declare(*names):
+    return DeclaredOutputs(names, OutsideNames(Path.cwd(), is_native=True))
 
 
 def sent(*files):
@@ -57,7 +72,7 @@ def deliver(outputs, names, links=None, listing=None):
     contents |= {LISTING: listing} if listing else {}
     entries = [Entry(name, len(data), (blob_id(data),) if data else ()) for name, data in contents.items()]
     source = FolderSource(Folder(entries), {}, in_memory={blob_id(data): data for data in contents.values()})
-    return save_outputs(unit_of(["data", "part/sent"], outputs).outputs, source, {})
+    return save_outputs(unit_of(["data", "part/sent", "../raw"], outputs).outputs, source, {})
 
 
 @pytest.mark.parametrize(
@@ -65,7 +80,21 @@ def deliver(outputs, names, links=None, listing=None):
     [
         (["a"], ["a", "b"], {}, "'b' is not among"),
         (["a"], ["a", "empty/"], {}, "'empty/' is not among"),
-        (["a"], ["a", ".noria-up-1/a"], {}, "'..'"),
+        (["a"], ["a", ".noria-up-1/a"], {}, "'../a' is not among"),
+        (["a"], [".noria-up-1/project/a"], {}, "is not among"),
+        (["../b"], [".noria-up-1/b", ".noria-up-2/b"], {}, "'../../b' is not among"),
+        (["../b"], [".noria-up-1/b/c"], {}, "is not among"),
+        (["../o/"], [".noria-up-1/o/.git/config"], {}, "belongs to a repository"),
+        (["../o/"], [], {"../o/l": "data"}, "'..'"),
+        (["../o/"], [], {".noria-up-1/o/../b": "data"}, "'..'"),
+        (["../o/"], [".noria-up-1/o/l/x"], {".noria-up-1/o/l": "data"}, "clashes"),
+        (["../b"], [], {".noria-up-1/b": "../b"}, "only to other links"),
+        (["b"], [], {"b": ".noria-up-1/raw"}, "leads out of the current folder"),
+        (["b", "../o/"], [".noria-up-1/o/"], {"b": "../o"}, "leads out of the current folder"),
+        *(
+            (["../o/b"], [], {".noria-up-1/o/b": f".noria-up-1{target}"}, "neither an output nor was sent")
+            for target in ("", "/", "/o", "/raw/.env", "/raw/..", "/project", "/project/secret")
+        ),
         (["out/"], ["out/a", "outer/a"], {}, "'outer/a' is not among"),
         (["b"], ["b/__init__.py"], {}, "is not among"),
         (["out/"], ["out"], {}, "'out' is not among"),
@@ -114,12 +143,53 @@ def test_code_returns_to_a_folder_unless_that_lies_in_a_package():
 def test_a_returned_link_leads_no_later_write_or_hidden_upload():
     deliver(["out/", "b/"], [], {"out": "data", "b/l": "data"})
     with pytest.raises(InvalidOption, match="behind the relative link"):
-        DeclaredOutputs(["out/a"], Path.cwd())
+        declare("out/a")
     assert sent("whole://out", "whole://b") == ["b/l/a", "out/a"]
     with pytest.raises(CannotTravel, match="hidden"):
         sent("whole://out/.env")
     deliver(["out/"], ["out/a"])
     assert (Path("data/a").read_text(), Path("out/a").read_text()) == ("data/a", "new")
+
+
+def test_a_link_that_has_returned_outside_leads_no_later_write_or_hidden_upload(project):
+    deliver(["../out/"], [], {".noria-up-1/out": ".noria-up-1/raw"})
+    Path("mine").symlink_to("../out")
+    for name in ("../out/a", project.parent / "out/a", "mine/a"):
+        with pytest.raises(InvalidOption, match="behind the relative link"):
+            declare(name)
+    assert sent("whole://../out") == [".noria-up-1/out/a"]
+    deliver(["../out/"], [".noria-up-1/out/a"])
+    assert (Path("../raw/a").read_text(), Path("../out/a").read_text()) == ("../raw/a", "new")
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("../", "holds the current folder"),
+        ("/usr/local/a", "cannot have that name"),
+        ("/tmp/out/", "directly in a call's own /tmp"),
+        ("../.git/hooks/pre-commit", "repository"),
+        ("../clone/", "holds a repository"),
+        ("../env/lib/a.pth", "Python environment"),
+        ("../code/", "a part of sys.path"),
+        ("../tools/", "a part of PATH"),
+        ("../me/", "the home folder"),
+        ("../me/.bashrc", "settings in the home folder"),
+        ("../me/.ssh/keys", "settings in the home folder"),
+        ("../back/b", "leads back into the current folder"),
+        ("../loop/b", "loop of links"),
+    ],
+)
+def test_an_unsafe_declaration_outside_is_refused(tmp_path, monkeypatch, name, reason):
+    for folder in ("clone/.git", "env/conda-meta"):
+        (tmp_path / folder).mkdir(parents=True)
+    Path("../back").symlink_to(tmp_path / "project/data")
+    Path("../loop").symlink_to(tmp_path / "loop")
+    monkeypatch.syspath_prepend(tmp_path / "code/python")
+    monkeypatch.setenv("PATH", str(tmp_path / "tools/bin"))
+    monkeypatch.setenv("HOME", str(tmp_path / "me"))
+    with pytest.raises(InvalidOption, match=reason):
+        declare(name)
 
 
 def test_a_whole_folder_keeps_its_repository_and_stays_in_the_project(tmp_path):
@@ -135,7 +205,6 @@ def test_a_whole_folder_keeps_its_repository_and_stays_in_the_project(tmp_path):
     [
         (".", "is the current folder"),
         ("out/../", "is the current folder"),
-        ("../b", "outside the current folder"),
         ("a\n", "printable"),
         (".git/hooks/pre-commit", "repository"),
         ("clone/", "holds a repository"),
@@ -158,9 +227,9 @@ def test_an_unsafe_declaration_is_refused(project, monkeypatch, name, reason):
     monkeypatch.setenv("PATH", str(project / "tools/bin"))
     monkeypatch.setenv("HOME", str(project / "home"))
     monkeypatch.setattr(sys.modules["__main__"], "__file__", "code/main.py", raising=False)
-    assert DeclaredOutputs(["lib/python/b.py", "x/", "x/y"], project).names == ("lib/python/b.py", "x/")
+    assert declare("lib/python/b.py", "x/", "x/y").names == ("lib/python/b.py", "x/")
     with pytest.raises(InvalidOption, match=reason):
-        DeclaredOutputs([name, "new"], project)
+        declare(name, "new")
 
 
 @pytest.mark.parametrize("step", ["sync_descriptor", "is_open_for_writing"])
@@ -182,7 +251,9 @@ def test_a_full_disk_leaves_the_old_outputs_until_it_has_room(project, monkeypat
     assert Path("a").read_text() == "new"
 
 
-@pytest.mark.parametrize("name", ["", "/a", "../a", "a/..", "a/./b", "a//b", ".noria-up-1/a", "a\0"])
+@pytest.mark.parametrize(
+    "name", ["", "/a", "../a", "a/..", "a/./b", "a//b", ".noria-up-1/", ".noria-up-1/../a", "a\0"]
+)
 def test_a_miner_refuses_an_abnormal_path(name):
     with pytest.raises(InvalidCall):
         pack_header(msgspec.structs.replace(CALL, outputs=(name,)))

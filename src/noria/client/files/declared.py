@@ -2,7 +2,7 @@
 
 The user names each path, so it may be code or hidden. A miner chooses the names in a declared folder, so no
 such folder may be one from which this machine runs programs. A file never returns as a folder, because
-``json/__init__.py`` is code even if ``json`` is not.
+``json/__init__.py`` is code even if ``json`` is not. A path may lie outside, with a name such as ``../a``.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from typing import Final
 from noria.client.files.inputs.hidden import may_be_returned
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import expanded, guarded_folders
+from noria.client.files.outside import OutsideNames, is_outside
 from noria.client.files.protected import could_shadow, is_environment
-from noria.client.files.spellings import folded, real_path, relative_name
+from noria.client.files.spellings import folded, real_path
 from noria.primitives.errors import InvalidOption
 
 OUTPUTS_MAX: Final = 4096
+HOPS_MAX: Final = 40
+"""Linux follows no longer chain of links."""
 REPOSITORIES: Final = frozenset({".git", ".hg", ".jj", ".svn"})
 """A shell's prompt or an editor runs what the settings in these say, without being asked."""
 RUNS_CODE: Final = (
@@ -30,7 +33,7 @@ RUNS_CODE: Final = (
 
 
 class DeclaredOutputs:
-    """The checked paths of one view's ``outputs``.
+    """The checked paths of one view's ``outputs``. `outside` learns the links that its calls need for them.
 
     Attributes
     ----------
@@ -43,11 +46,11 @@ class DeclaredOutputs:
         If a path cannot be declared.
     """
 
-    def __init__(self, outputs: Iterable[str | os.PathLike[str]], base: Path) -> None:
+    def __init__(self, outputs: Iterable[str | os.PathLike[str]], outside: OutsideNames) -> None:
         if isinstance(outputs, str | bytes | os.PathLike) or not isinstance(outputs, Iterable):
             raise TypeError(f'outputs must be a list of paths, such as ["a.txt", "b/"], not {outputs!r:.80}')
-        self.base = base
-        given = {_normal(os.fsdecode(each), base) for each in outputs}
+        self.base = outside.base
+        given = {_normal(os.fsdecode(each), outside) for each in outputs}
         for name in sorted(given):
             bare = name.removesuffix("/")
             if clash := next((step for step in steps_of(bare) if step in given and step != name), ""):
@@ -75,14 +78,21 @@ class DeclaredOutputs:
         """Follow only the links that no call can have returned, such as one to another disk."""
         *folders, last = name.removesuffix("/").split("/")
         path = self.base
-        for folder in folders:
-            path /= folder
+        hops = 0
+        while folders:
+            folder = folders.pop(0)
+            path = path.parent if folder == ".." else path / folder
             if may_be_returned(path, self.base):
                 problem = f"lies behind the relative link {str(path)!r}, and a call may have returned that"
                 raise _refusal(name, f"{problem}: name the link's target, or make the link absolute")
             if os.path.islink(path):  # noqa: PTH114 - it never raises
-                path = real_path(path)
-        return path / last
+                hops += 1
+                if hops > HOPS_MAX:
+                    raise _refusal(name, "lies behind a loop of links: remove it")
+                # The user's link may lead to one that a call has returned.
+                folders[:0] = path.readlink().parts
+                path = path.parent
+        return (real_path(path) if hops else path) / last
 
     def _problem(self, name: str, path: Path, guarded: dict[str, str]) -> str:
         own = [each for each in (path, *path.parents) if not self.base.is_relative_to(each)]
@@ -94,8 +104,14 @@ class DeclaredOutputs:
         # A file may return as a link to a folder.
         if what := guarded.get(folded(str(path))):
             return f"is or holds {what}, {RUNS_CODE}"
-        if is_folder and any(each.name.startswith(".") and each.parent == _home() for each in own):
+        is_setting = any(each.name.startswith(".") and each.parent == _home() for each in own)
+        if is_setting and is_outside(name):
+            return "is among the settings in the home folder, which no miner may write: choose another place"
+        if is_setting and is_folder:
             return f"is among the settings in the home folder, {RUNS_CODE}"
+        # A link that returned there could lead out of the project, and so pass for one of the user's.
+        if is_outside(name) and path.is_relative_to(self.base):
+            return f"leads back into the current folder: name it {str(path.relative_to(self.base))!r}"
         if os.path.isdir(path) and not os.path.islink(path):  # noqa: PTH112, PTH114
             if not is_folder:
                 return "is a folder here: end its name with /, or remove the folder"
@@ -127,12 +143,13 @@ def could_be_imported(folder: Path, base: Path) -> bool:
     return False
 
 
-def _normal(text: str, base: Path) -> str:
+def _normal(text: str, outside: OutsideNames) -> str:
     if not text or not text.isprintable():
         raise InvalidOption("outputs", f"takes printable names, not {text!r:.80}")
-    name = relative_name(Path(os.path.normpath(base / expanded(text))), base)
-    if name is None:
-        raise _refusal(text, "lies outside the current folder: make a link to its folder, and use that name")
+    try:
+        name = outside.add_output(expanded(text))
+    except ValueError as error:
+        raise _refusal(text, str(error)) from error
     if name in ("", "."):
         raise _refusal(text, f"is the current folder, {RUNS_CODE}")
     return name + "/" * text.endswith("/")

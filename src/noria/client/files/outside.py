@@ -1,4 +1,4 @@
-"""The paths of ``files=`` and ``writes=`` that lie outside the current folder.
+"""The paths of ``files=``, ``writes=`` and ``outputs=`` that lie outside the current folder.
 
 The client knows each by its relative name, such as ``../store``, however the user spells it. In a manifest it
 lies in a folder for its *level*, the number of its ``..``, as ``.noria-up-1/store``. Links lead there from
@@ -62,20 +62,31 @@ class OutsideNames:
     def add(self, text: str) -> str:
         """Return the relative name of an option's path, or raise `ValueError` with the rest of a sentence."""
         spelled = Path(os.path.normpath(text))
-        name = relative_name(self.base / spelled, self.base) or os.path.relpath(
-            self.base / spelled, self.base
-        )
+        name = self._reach(spelled)
         whole = Path(os.path.normpath(self.base / name))
         self.named.update([whole, *whole.parents])
-        if sent_name(name) == name:
+        if is_outside(name) and self._is_native and self._may_be_link(whole.parent):
+            self._linked.append(spelled)
+        return name
+
+    def add_output(self, text: str) -> str:
+        """Act like `add`, but leave `named` alone, because a link in an output's place may be a miner's."""
+        spelled = Path(os.path.normpath(text))
+        name = self._reach(spelled)
+        # It would be a link there. A call that removed it and made the folder anew would return nothing.
+        if is_outside(name) and text.endswith("/") and self._in_call(spelled).parent == Path("/tmp"):
+            raise ValueError("would lie directly in a call's own /tmp: put it in a further folder")
+        return name
+
+    def _reach(self, spelled: Path) -> str:
+        name = name_from(self.base, spelled)
+        if not is_outside(name):
             return name
-        if self.base.is_relative_to(whole):
+        if not without_levels(f"{name}/"):
             raise ValueError("holds the current folder: name the files or folders in it that the calls need")
         if not spelled.is_absolute() and str(spelled) != name:
             raise ValueError(f"leads up and down the same folder: spell it as {name!r}, also in the calls")
         self._add_spelling(spelled, name)
-        if self._is_native and self._may_be_link(whole.parent):
-            self._linked.append(spelled)
         return name
 
     def admit(self, path: Path) -> None:
@@ -118,10 +129,13 @@ class OutsideNames:
 
     def _add_spelling(self, spelled: Path, name: str) -> None:
         if spelled.is_absolute() or self._is_native:
-            # The folder above a jail's working folder is its root.
-            self._add_links(Path(os.path.normpath("/" / spelled)), Path(sent_name(name)))
+            self._add_links(self._in_call(spelled), Path(sent_name(name)))
         self._tops |= {_top(name)}
         self._spellings |= {spelled}
+
+    def _in_call(self, spelled: Path) -> Path:
+        """Return where a spelling leads. Without a mirror, a jail's root lies above its working folder."""
+        return Path(os.path.normpath((self.base if self._mirror else "/") / spelled))
 
     @property
     def working_folder(self) -> str:
@@ -161,6 +175,16 @@ class OutsideNames:
             if known != str(folder):
                 raise ValueError(f"a call could not tell from {script_name(known)!r}: {LINK_IT}")
         self._links = links
+
+
+def name_from(base: Path, path: str | Path) -> str:
+    """Return the normal, relative name of any path."""
+    return relative_name(base / path, base) or os.path.relpath(base / path, base)
+
+
+def is_outside(name: str) -> bool:
+    """Return whether a normal, relative name leaves the current folder."""
+    return name.partition("/")[0] == ".."
 
 
 def script_name(name: str) -> str:

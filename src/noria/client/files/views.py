@@ -19,6 +19,7 @@ from noria.client.files.inputs.snapshot import Mounts, Snapshot
 from noria.client.files.places import WRITABLE, paths_of, with_folders
 from noria.client.files.unit_files import UnitFiles
 from noria.primitives.errors import InvalidOption
+from noria.work.carried.lookup_guest import sent_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +53,11 @@ class ViewFiles(ExecutorFiles):
     ) -> None:
         vars(self).update(vars(parent))
         self._path_names = copy(self._path_names)
+        # The links that this view's calls need, and the user's consent to them, concern no other call.
+        self.outside = self.outside.copy()
+        self._path_names.outside = self.outside
         if outputs is not None:
-            declared = DeclaredOutputs(outputs, self._base)
+            declared = DeclaredOutputs(outputs, self.outside)
             self.declared = declared if declared.names else None
             usual = self.places.covers if self.places else declared.covers
             self._path_names.is_written = declared.covers if declared.names else usual
@@ -73,9 +77,6 @@ class ViewFiles(ExecutorFiles):
             raise InvalidOption("files", f"names the model {model!r}: give it to the executor, not to a view")
         if self._is_fixed:
             raise InvalidOption("files", "cannot add to the folder of use_folder(): put the files in there")
-        # The links that this view's calls need, and the user's consent to them, concern no other call.
-        self.outside = self.outside.copy()
-        self._path_names.outside = self.outside
         whole = [name for name in names if isinstance(name, str) and name.startswith(WHOLE_SCHEME)]
         plain = [name for name in filterfalse(is_hidden_entry, names) if name not in set(whole)]
         wholes = [listed_name(name.removeprefix(WHOLE_SCHEME), self.outside) for name in whole]
@@ -107,5 +108,6 @@ class ViewFiles(ExecutorFiles):
         assert unit.source is not None
         names = (name.removesuffix("/") for name in self.declared.names)
         if edited := paths_of(unit.source.folder).intersection(names):
-            unit.source = with_folders(unit.source, frozenset(f"{WRITABLE}/{name}" for name in edited))
+            marks = frozenset(f"{WRITABLE}/{sent_name(name)}" for name in edited)
+            unit.source = with_folders(unit.source, marks)
         return unit

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import math
 import os
-import posixpath
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, fields
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from noria.client.files.output import expanded
+from noria.client.files.outside import name_from, without_levels
 from noria.market.messages import GPU_CORES_MAX, GPUS_MAX
 from noria.native.calls import (
     CHECKPOINT_PATH,
@@ -26,6 +28,7 @@ from noria.native.calls import (
 from noria.primitives.errors import InvalidOption
 from noria.primitives.sizes import BYTE_UNITS, quantity
 from noria.primitives.times import duration_seconds
+from noria.work.carried.lookup_guest import sent_name
 
 MEMORY_BYTES_PER_CORE: Final = 2 << 30
 SECONDS: Final = 3600
@@ -160,13 +163,14 @@ def kept_paths(given: Iterable[str | os.PathLike[str]] | None) -> tuple[str, ...
     for name in names if isinstance(names, Iterable) else [names]:
         text = os.fspath(name) if isinstance(name, os.PathLike) else name
         is_text = isinstance(text, str) and text != "" and text.isprintable() and "*" not in text
-        if not is_text or posixpath.normpath(text).partition("/")[0] in ("", ".."):
+        path = name_from(Path.cwd(), expanded(text)) if is_text else ""
+        if not path or not without_levels(f"{path}/"):
             raise InvalidOption(
                 "keep_on_failure",
-                'must list files or folders below the working folder, such as ["logs/"] or ["."], without '
-                f"patterns, not {name!r:.60}",
+                'must list files or folders, such as ["logs/"] or ["."], without patterns or folders above '
+                f"the current one, not {name!r:.60}",
             )
-        paths.add(posixpath.normpath(text))
+        paths.add(sent_name(path))
     if len(paths) > KEPT_PATHS_MAX:
         raise InvalidOption("keep_on_failure", f"has at most {KEPT_PATHS_MAX} paths: name their folder")
     return tuple(sorted(paths))

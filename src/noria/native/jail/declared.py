@@ -14,6 +14,8 @@ LISTING = ".noria-outputs"
 """Returns beside the outputs. It holds what a manifest lacks: the executable files, and the links."""
 APPENDIX = ".noria-result"
 """Holds the large values of a function's result, and so returns too."""
+OUTSIDE = ".noria-up-"
+"""Begins the name of a path outside the working folder."""
 DEPTH_MAX = 64
 _SHOWN = 100
 
@@ -23,10 +25,11 @@ class UnfitOutput(Exception):
 
 
 class FoundOutputs:
-    """What lies at the declared paths below the folder `work`, by relative names.
+    """What lies at the declared paths, by their names in a manifest.
 
-    `is_sent` says whether a name is a file or folder that the client has too. The search ends beyond
-    `count_max` files, so that the node refuses them.
+    `path_of` and `name_of` translate between these and absolute paths. `is_sent` says whether a name is a
+    file or folder that the client has too. The search ends beyond `count_max` files, so that the node
+    refuses them.
 
     Attributes
     ----------
@@ -40,9 +43,15 @@ class FoundOutputs:
     """
 
     def __init__(
-        self, work: str, outputs: Sequence[str], is_sent: Callable[[str], bool], count_max: int
+        self,
+        outputs: Sequence[str],
+        path_of: Callable[[str], str],
+        name_of: Callable[[str], str],
+        is_sent: Callable[[str], bool],
+        count_max: int,
     ) -> None:
-        self._work = work
+        self._path_of = path_of
+        self._name_of = name_of
         self._is_sent = is_sent
         self._count_max = count_max
         self._modes: dict[str, int] = {}
@@ -62,14 +71,14 @@ class FoundOutputs:
             elif stat.S_ISREG(mode):
                 self._add_file(name, mode)
             elif name not in parents:
-                self.paths[f"{name}/"] = f"{work}/{name}/"
+                self.paths[f"{name}/"] = f"{path_of(name)}/"
 
     def listing(self) -> bytes:
         """Return the content of `LISTING`, which is equal on all replicas."""
         return json.dumps({"programs": self._programs, "links": self._links}).encode()
 
     def _check_kind(self, output: str) -> None:
-        path = f"{self._work}/{output.removesuffix('/')}"
+        path = self._path_of(output.removesuffix("/"))
         shown = repr(output[:_SHOWN])
         if os.path.islink(path):
             return
@@ -85,7 +94,7 @@ class FoundOutputs:
         # Folders count here too, and a manifest may have as many of them as files.
         while pending and len(self._modes) <= 2 * self._count_max:
             name = pending.pop()
-            path = f"{self._work}/{name}"
+            path = self._path_of(name)
             mode = os.lstat(path).st_mode
             if name.count("/") >= DEPTH_MAX:
                 raise UnfitOutput(f"its output {top[:_SHOWN]!r} is more than {DEPTH_MAX} folders deep")
@@ -101,21 +110,24 @@ class FoundOutputs:
             raise UnfitOutput(f"its outputs have more than {self._count_max:,} files: pack them")
 
     def _add_file(self, name: str, mode: int) -> None:
-        self.paths[name] = f"{self._work}/{name}"
+        self.paths[name] = self._path_of(name)
         if mode & stat.S_IXUSR:
             self._programs.append(name)
 
     def _add_link(self, name: str) -> None:
-        path = f"{self._work}/{name}"
+        path = self._path_of(name)
         for target in _targets_of(path) if os.path.exists(path) else ():
-            inner = target.removeprefix(f"{self._work}/")
-            if inner in self._modes or (inner != target and self._is_sent(inner)):
+            inner = self._name_of(target)
+            # The client would take a link out of the project for the user's own.
+            if not inner or (inner.startswith(OUTSIDE) and not name.startswith(OUTSIDE)):
+                continue
+            if inner in self._modes or self._is_sent(inner):
                 self._links[name] = inner
                 return
         if not os.path.isfile(path) or not os.access(path, os.R_OK):
             raise UnfitOutput(
                 f"its link {name[-_SHOWN:]!r} leads to no file, and to no folder that was sent or is an "
-                "output: copy the target, or add it to outputs"
+                "output, or leaves the working folder: copy the target, or add it to outputs"
             )
         self._add_file(name, os.stat(path).st_mode)
 

@@ -43,6 +43,10 @@ _PLACE_BYTES_MAX = 2048
 _PACKED_BYTES_MAX = 4600
 """So many fit into `worker.GONE_BYTES_MAX` as Base64."""
 LINKS_LOST = "links to folders or to nothing do not return, so make them yourself"
+UNMADE_LINK = (
+    "it has not made its output {!r}, which is a link in a call: write to it without replacing it, or put it "
+    "in a further folder"
+)
 _LINKS_SHOWN_MAX = 4
 _SCRATCH = re.compile(r"(\A|/)(\.|__pycache__/)")
 """Finds the new files that nobody takes for results."""
@@ -154,9 +158,17 @@ class WorkingFolder:
 
     def make_parents(self, outputs: Sequence[str]) -> None:
         """Create the folders above a call's outputs. If a sent file is in the way, the call will say so."""
-        for parent in {output.removesuffix("/").rpartition("/")[0] for output in outputs}:
+        # No call can make a folder through a link that leads nowhere yet.
+        names = (name if self._is_linked(name) else name.removesuffix("/") for name in outputs)
+        for parent in {os.path.dirname(self._path_of(name)) for name in names}:
             with suppress(OSError, RecursionError):
-                os.makedirs(f"{self.path}/{parent}", exist_ok=True)
+                os.makedirs(parent, exist_ok=True)
+
+    def _is_linked(self, output: str) -> bool:
+        """Return whether a call sees an output as a link, because the folder above it is the jail's own."""
+        found = LEVEL.match(output)
+        is_at_level = output.removesuffix("/").count("/") == 1
+        return found is not None and is_at_level and int(found[1]) > len(self._layout.steps)
 
     def outputs(
         self, outputs: Sequence[str], lost: list[str], checkpoint: str | None
@@ -168,13 +180,18 @@ class WorkingFolder:
         self._mode_notes = []
         others = (name for name in new if name[-1] != "/" and not declared.is_declared(name, wanted))
         if extra := min((name for name in others if not _SCRATCH.search(LEVEL.sub("", name))), default=""):
-            lost.append(f"files such as {extra[-150:]!r} are discarded, because outputs does not name them")
+            shown = _spelled(extra)[-150:]
+            lost.append(f"files such as {shown!r} are discarded, because outputs does not name them")
         if old := next((name for name in outputs if self._path_of(name) in self.given.intact), ""):
-            return {}, f"it has not made its output {old[:100]!r}, but has left the sent file as it was"
+            shown = _spelled(old)[:100]
+            return {}, f"it has not made its output {shown!r}, but has left the sent file as it was"
+        linked = filter(self._is_linked, outputs)
+        if unmade := next((name for name in linked if not os.path.lexists(self._path_of(name))), ""):
+            return {}, UNMADE_LINK.format(_spelled(unmade)[:100])
         try:
-            found = declared.FoundOutputs(self.path, outputs, self._is_as_sent, FILES_MAX)
+            found = declared.FoundOutputs(outputs, self._path_of, self._own_name, self._is_as_sent, FILES_MAX)
         except declared.UnfitOutput as error:
-            return {}, str(error)
+            return {}, _spelled(str(error))
         # The call may have taken any fixed name.
         paths = found.paths | {declared.LISTING: f"{self.top}/.noria-{os.urandom(16).hex()}"}
         with open(paths[declared.LISTING], "xb") as file:
@@ -185,10 +202,13 @@ class WorkingFolder:
         self._has_outputs = True
         return paths, ""
 
+    def _own_name(self, path: str) -> str:
+        return self.name_of(path) if path.startswith(f"{self.top}/") else ""
+
     def _is_as_sent(self, name: str) -> bool:
         """Return whether a name is an unedited sent file, or a folder that the client has listed itself."""
         path = self._path_of(name)
-        if name.startswith(".noria") or os.path.islink(path):
+        if (name.startswith(".noria") and not LEVEL.match(name)) or os.path.islink(path):
             return False
         is_listed = self._folders.get(f"{escaped(name)}/") is not None
         return is_listed or self.given.is_unedited(path, os.lstat(path))
@@ -384,6 +404,11 @@ class WorkingFolder:
 def escaped(path: str) -> str:
     """Return the name under which a path travels."""
     return ESCAPE + path if path.partition("/")[0] in ("tmp", "dev") else path
+
+
+def _spelled(text: str) -> str:
+    """Return a text with ``../`` in place of the levels."""
+    return LEVEL.sub(lambda found: "../" * int(found[1]), text)
 
 
 def _times_in(top: str) -> set[int]:

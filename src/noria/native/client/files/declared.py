@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Container, Mapping
 from functools import partial
 from pathlib import Path
@@ -9,10 +10,11 @@ from typing import Annotated, Final
 
 import msgspec
 
-from noria.client.files.declared import could_be_imported, is_reserved
+from noria.client.files.declared import HOPS_MAX, could_be_imported, is_reserved
 from noria.client.files.delivery.outputs import ReturnedFile, ReturnedOutput
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import CODE_SUFFIXES, Streamed
+from noria.client.files.outside import is_outside, script_name
 from noria.client.files.protected import could_shadow
 from noria.client.files.stamps import Stamp
 from noria.client.files.views import ExpectedOutputs
@@ -26,8 +28,6 @@ from noria.work.results.decode import MalformedResult
 
 NAME_SHOWN: Final = 200
 LEAVES_MAX: Final = 2 * FILES_MAX
-HOPS_MAX: Final = 40
-"""Linux follows no longer chain of links."""
 
 
 class OutputListing(msgspec.Struct, forbid_unknown_fields=True):
@@ -53,7 +53,9 @@ def save_outputs(
     listing = _listing(source)
     entries = [entry for entry in source.folder.entries if entry.path not in (LISTING, APPENDIX)]
     leaves = [returned_name(entry) + "/" * entry.path.endswith("/") for entry in entries]
-    _check_tree([*leaves, *listing.links])
+    _check_tree([*(ESCAPED.sub("", entry.path) for entry in entries), *listing.links])
+    links = {script_name(name): script_name(target) for name, target in listing.links.items()}
+    programs = set(map(script_name, listing.programs))
     returned = {name: ReturnedOutput() for name in declared.names}
     for name, entry in zip(leaves, entries, strict=True):
         output = returned[_output_of(name, returned)]
@@ -61,14 +63,18 @@ def save_outputs(
             output.folders.append(name.removesuffix("/"))
             continue
         content = Streamed(entry.size, partial(map, source.read, entry.chunks), stamps.get(name))
-        output.files[name] = ReturnedFile(content, version_digest(entry.chunks), name in listing.programs)
-    for name, target in listing.links.items():
+        output.files[name] = ReturnedFile(content, version_digest(entry.chunks), name in programs)
+    for name, target in links.items():
         returned[_output_of(name, returned, is_link=True)].links[name] = target
-    _check_links(listing.links, returned, expected)
+    _check_links(links, returned, expected)
     for name, path in declared.locate().items():
         _check_output(name, returned[name], path, declared.base)
     expected.writer.write(declared, returned, expected.newest_ns())
-    return {name: declared.base / name for output in returned.values() for name in output.files}
+    return {
+        name: Path(os.path.normpath(declared.base / name))
+        for output in returned.values()
+        for name in output.files
+    }
 
 
 def _listing(source: FolderSource) -> OutputListing:
@@ -113,7 +119,7 @@ def _check_links(
     """Allow only the targets that the miner has had. A later call would upload any other one."""
     if not links:
         return
-    names = (ESCAPED.sub("", name) for name in expected.sent_names())
+    names = (script_name(ESCAPED.sub("", name)) for name in expected.sent_names())
     # The outputs replace what was sent in their places.
     sent = {name for name in names if not expected.declared.covers(name)}
     made = {
@@ -123,13 +129,16 @@ def _check_links(
         for step in steps_of(name)[top.removesuffix("/").count("/") :]
     }
     for name, target in links.items():
-        # Aliases and the names of outside paths begin with ``.noria``.
+        # Aliases begin with ``.noria``.
         is_sent = bool(target) and target in sent and not target.startswith(".noria")
         if not is_sent and target not in made:
             raise _refusal(
                 f"the link {name[:NAME_SHOWN]!r} leads to {target[:NAME_SHOWN]!r}, which is neither an "
                 "output nor was sent"
             )
+        # Later writes and uploads would follow it, as they follow the user's link to another disk.
+        if is_outside(target) and not is_outside(name):
+            raise _refusal(f"the link {name[:NAME_SHOWN]!r} leads out of the current folder")
         if _is_endless(name, links):
             raise _refusal(f"the link {name[:NAME_SHOWN]!r} leads only to other links")
 

@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.native.calls import is_plain_path
+from noria.native.bootstrap.references import OUTSIDE_VARIABLE
+from noria.native.calls import Call, is_plain_path
 from noria.native.gpus.devices import Gpu, jail_options
 from noria.native.jail.folder import LEVEL, WORK
 from noria.native.jail.mounts.libraries import VARIABLE, library_folders, needed_libraries
@@ -325,6 +326,16 @@ class View:
         parents = [parent for level, parent in enumerate(Path(work).parents, 1) if level in levels]
         free = (parent for parent in reversed(parents) if self.is_free(str(parent), gpus))
         return next(free, Path(work or WORK))
+
+    def taken_output(self, call: Call, gpus: Sequence[Gpu]) -> str:
+        """Return the path of an outside output that would lie in one of this machine's folders, if any."""
+        outside = dict(call.env).get(OUTSIDE_VARIABLE, "")
+        top = self.mount_point(call.folder, outside, gpus)
+        lines = [_at_own_path(line, call.folder) for line in outside.split("\n")[:LINKS_MAX]]
+        reached = top, *self._links(lines, top, gpus)
+        outputs = {name.removesuffix("/") for name in call.outputs}
+        names = (name for name, _, target in (line.rpartition("\t") for line in lines) if target in outputs)
+        return next((name for name in names if not any(map(Path(name).is_relative_to, reached))), "")
 
     def _links(self, lines: Sequence[str], top: Path, gpus: Sequence[Gpu]) -> dict[Path, Path]:
         """Return the target of each free name. None lies in another, so bubblewrap follows none of them."""
