@@ -123,7 +123,7 @@ def test_a_package_without_a_wheel_is_refused_or_left_out_of_a_pin_file(forge, p
     urls = "".join(f"{forge.url}{line.removeprefix(forge.name)}\n" for line in lines)
     Path("pin.txt").write_text(f"@EXPLICIT\n{urls}# noria-pip: source==1.0\n# noria-pip: tool==1.0\n")
     assert wheels_in(lock_of("pin.txt")) == ["tool-1.0"]
-    assert "leaves out source==1.0, which has no wheel" in capsys.readouterr().err
+    assert "leaves out source==1.0, of which the index gives no wheel" in capsys.readouterr().err
 
 
 def test_a_machine_installs_wheels_into_one_environment_only(forge, publish, bench, tmp_path):

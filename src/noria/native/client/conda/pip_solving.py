@@ -50,7 +50,7 @@ _VARIABLES: Final = {
 
 
 class NoWheels(RecipeError):
-    """The index has answered, and its wheels do not meet the requirements."""
+    """The index's wheels do not meet the requirements. uv takes one that refuses a token for empty."""
 
 
 class CondaDistribution(msgspec.Struct, frozen=True):
@@ -101,7 +101,10 @@ class WheelSolver:
         except NoWheels:
             if len(pins) > 1:
                 return [*self.exactly(pins[: len(pins) // 2]), *self.exactly(pins[len(pins) // 2 :])]
-        tell(f"{self.clock.subject}: leaves out {pins[0]}, which has no wheel: install it with conda")
+        tell(
+            f"{self.clock.subject}: leaves out {pins[0]}, of which the index gives no wheel: install it with "
+            "conda, or correct pip's index or token and delete the lock"
+        )
         return []
 
     def _compile(
@@ -133,14 +136,14 @@ class WheelSolver:
 
     def _failure(self, log: str) -> RecipeError:
         words = " ".join(without_secrets(log).split())[:PROBLEM_CHARACTERS_MAX]
-        if "No solution found" not in words or re.search(r"\b40[13] (Unauthorized|Forbidden)", words):
+        if "No solution found" not in words:
             return RecipeError(
                 f"cannot get its packages for pip: check the network and pip's settings.\n{words}"
             )
         return NoWheels(
             f"has packages for pip that no wheels for Python {self.python} and glibc 2.{GLIBC_MINOR} "
-            "satisfy: check the names and versions, and list a package without a wheel among conda's "
-            f"packages, since miners build none.\n{words}"
+            "satisfy: check the names, the versions and any token of the index, and list a package without "
+            f"a wheel among conda's packages, since miners build none.\n{words}"
         )
 
     def _line(self, package: Mapping[str, Any]) -> str:
