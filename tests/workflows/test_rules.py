@@ -51,14 +51,14 @@ DIFFERING = """
         shell: "echo more >> $(echo terces | rev).txt; touch {output}"
     rule lists_hidden:
         output: "lists_hidden"
-        shell: "ls $(echo etavirp. | rev)/keys > {output}"
+        shell: "cat $(echo etavirp. | rev)/keys/* > {output}"
     rule leaves_index:
         output: "reads.bam"
-        shell: "echo reads > {output}; echo index > {output}.bai"
+        shell: "echo reads > {output}; echo index > {output}.py"
     rule needs_index:
         input: "reads.bam"
         output: "needs_index"
-        shell: "if [ -e {input}.bai ]; then cat {input}.bai; fi > {output}"
+        shell: "if [ -e {input}.py ]; then cat {input}.py; fi > {output}"
     rule edits:
         input: "edited.txt"
         output: "edits"
@@ -128,8 +128,8 @@ DIFFERING = """
 REASONS = {
     "reads": "it uses 'secret.txt', which it does not declare",
     "appends": "it uses 'secret.txt', which it does not declare",
-    "lists_hidden": "it looks into '.private/keys'",
-    "needs_index": "it uses 'reads.bam.bai', which",
+    "lists_hidden": "it uses '.private/keys/key', which",
+    "needs_index": "it uses 'reads.bam.py', which",
     "needs_edit": "an earlier job has changed its input 'edited.txt'",
     "needs_table": "an earlier job has changed its input 'tables/a'",
     "needs_lock": "its command exited with status 5",
@@ -169,7 +169,7 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
     for rule, reason in REASONS.items():
         assert f"{rule}: {reason}" in done.stdout.replace(" failed on Noria", ""), done.stdout
         assert not (folder / rule).exists()
-    assert "leaves_index has written or removed 'reads.bam.bai', which does not return" in done.stdout
+    assert "leaves_index has changed 'reads.bam.py' without declaring that" in done.stdout
     assert "guesses may read these undeclared paths, so its machine gets them too: 'notes.txt'" in done.stdout
     assert "on stderr" in done.stdout
     assert "Traceback" not in done.stdout

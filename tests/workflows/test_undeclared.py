@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from noria.native.jail.usage import disk_bytes
+from noria.workflows import stand_ins
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import named_paths, words_of
+from noria.workflows.orders import FOLDER, UNLISTED
 from noria.workflows.stand_ins import StandIns
 from noria.workflows.variables import refuse_read, refuse_set
 
@@ -44,6 +47,46 @@ def test_a_stand_in_tells_whether_its_content_has_mattered(command, is_used, siz
         assert stand_ins.used() == ["f"] * is_used
     finally:
         stand_ins.remove()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+@pytest.mark.parametrize(
+    ("command", "is_appended", "is_used"),
+    [
+        ("echo more >> f; echo more >> f", True, False),
+        ("echo more >> f; wc -l f", False, True),
+        ("echo more >> f; mv f out", False, True),
+        ("echo more >> f; ln f out", False, True),
+        ("printf X | dd of=f conv=notrunc", False, True),
+        ("echo new > f", False, False),
+    ],
+)
+def test_a_job_may_only_append_to_an_earlier_jobs_file(command, is_appended, is_used):
+    stand_ins = StandIns()
+    try:
+        stand_ins.lay([("f", 100, 0o644, 0)], ["f"])
+        subprocess.run(["sh", "-ec", command], check=True, capture_output=True, timeout=60)
+        assert stand_ins.used() == ["f"] * is_used
+        assert stand_ins.appended() == ({"f": 100} if is_appended else {})
+    finally:
+        stand_ins.remove()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+def test_a_search_that_passes_an_unlisted_folder_is_noticed_but_the_miners_count_is_not(monkeypatch):
+    laid = StandIns("/dev/shm", ".")
+    try:
+        laid.lay([(".git/refs", UNLISTED, 0, 0), (".git", FOLDER, 0o755, 0)])
+        assert disk_bytes([Path.cwd()])
+        if stand_ins._notes_listings("."):
+            assert laid.entered() == []
+        with monkeypatch.context() as disk:
+            disk.setattr(stand_ins, "_notes_listings", lambda _: False)
+            assert laid.entered() == [".git"]
+        subprocess.run(["find", "."], check=True, capture_output=True, timeout=60)
+        assert laid.entered() == [".git"]
+    finally:
+        laid.remove()
 
 
 def test_code_that_a_rule_has_made_chooses_no_upload():

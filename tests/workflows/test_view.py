@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from noria.native.jail.placing import COPIED_BYTES_MAX
 from noria.workflows import listing
 from tests.conftest import REPOSITORY
 from tests.native.conda.channel import Channel
@@ -31,10 +32,39 @@ ALIKE = """
             "ln -s ../alias/a made/link; ln -s $(realpath far) made/far; ln -s $PWD/kept made/whole;"
             "echo > made/fixed; cp -p kept made/copy; mkdir -p scratch/empty; ln -s empty scratch/link"
 """
+UNUSUAL = """
+    import os
+    rule all:
+        input: "searched", "permitted", "large.txt", "large.link", expand("{s}.out", s=SHADOWS)
+    rule searches:
+        output: "searched"
+        shell: "$(echo dnif | rev) . -name 'm?in' > {output}"
+    rule permits:
+        output: touch("flag")
+        shell: "chmod 750 tool data; chmod 600 $(echo tpek | rev)"
+    rule permitted:
+        input: "flag", "tool"
+        output: "permitted"
+        shell: "(./tool; find data tool kept -printf '%p %m\\n') > {output}"
+    rule copies_large:
+        input: "large"
+        output: "large.txt", "large.link"
+        shell: "find {input} -printf %m > {output[0]}; ln -s {input} {output[1]}"
+    for depth in SHADOWS:
+        rule:
+            name: depth.replace("-", "_")
+            input: "data/a"
+            output: f"{depth}.out"
+            log: f"logs/{depth}.log"
+            shadow: depth
+            run:
+                shell("(stat -c '%n %F' data data/a; ls data/a*) > {output}; echo litter > litter")
+                shell("echo {rule} > data/side-{rule}; echo logged > {log}")
+""".replace("SHADOWS", '["minimal", "copy-minimal", "shallow", "full"]')
 DIFFERING = """
     rule deep:
         output: "deep"
-        shell: "test -e $(echo tig. | rev)/refs/main || true; touch {output}"
+        shell: "cat $(echo tig. | rev)/refs/main || true; touch {output}"
     rule settings:
         output: "settings"
         shell: "(cat $(printenv HOME)/.Rprofile || true) > {output}"
@@ -81,6 +111,23 @@ def test_links_modes_and_empty_folders_are_as_on_this_machine(tmp_path, request)
     assert trees[1] == trees[0]
 
 
+@pytest.mark.long
+def test_searches_changed_modes_large_inputs_and_shadows_are_as_on_this_machine(tmp_path):
+    trees = []
+    for words in ["--cores", "1"], IN_JAIL:
+        folder = project_with(tmp_path, UNUSUAL, FILES | {"tool": "echo tool\n", "large": ""})
+        os.truncate(folder / "large", COPIED_BYTES_MAX + 1)
+        done = snakemake(folder, *words)
+        assert done.returncode == 0, done.stdout
+        for name in "tool", "kept", "large":
+            (folder / name).unlink()
+        trees.append(tree_of(folder))
+        folder.rename(tmp_path / str(len(trees)))
+    assert trees[1] == trees[0]
+    assert "data/side-shallow" in trees[1]
+    assert "permits has changed 'data', 'kept', 'tool' without declaring that" in done.stdout
+
+
 def test_what_cannot_be_shown_fails_until_the_user_accepts_it(tmp_path):
     folder = linked_project(tmp_path, DIFFERING)
     (folder / "many").mkdir()
@@ -88,7 +135,7 @@ def test_what_cannot_be_shown_fails_until_the_user_accepts_it(tmp_path):
         (folder / f"many/{number}").touch()
     home = str(tmp_path / "home")
     done = snakemake(folder, "deep", "settings", "target", "counts", *IN_JAIL, "--keep-going", HOME=home)
-    assert "deep failed on Noria: it looks into '.git/refs'" in done.stdout, done.stdout
+    assert "deep failed on Noria: it uses '.git/refs/main'" in done.stdout, done.stdout
     assert "settings failed on Noria: it reads your settings in '~/.Rprofile'" in done.stdout
     assert "target failed on Noria: it depends on where a link out of the project leads" in done.stdout
     assert (folder / "counts").read_text() == "4100\n"

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-import re
+import secrets
 from collections.abc import Collection
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,23 +14,30 @@ from snakemake.io import is_flagged
 
 from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.native.calls import KEPT_PATHS_MAX
+from noria.native.jail.folder import TOP
 from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
+from noria.workflows.graph import WorkflowFiles
 from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
 from noria.workflows.limits import layers_of
-from noria.workflows.listing import ENTRIES_MAX, LostFiles, ProjectListing, is_inside, list_project
-from noria.workflows.orders import JobOrder
+from noria.workflows.listing import (
+    ENTRIES_MAX,
+    STATE,
+    ProjectListing,
+    folders_outside,
+    is_inside,
+    list_project,
+)
+from noria.workflows.misses import MissedPaths
+from noria.workflows.orders import JobOrder, Missed
 from noria.workflows.reruns import environment_hash
 from noria.workflows.software import collation, environment_file, home_settings
 from noria.workflows.sources import ProjectSources
 from noria.workflows.steps import output_name, plan_step, product_name
+from noria.workflows.undeclared import UndeclaredFiles
 from noria.workflows.variables import refuse_read, refuse_set
 
 WHOLE: Final = "whole://"
-SEARCHES: Final = re.compile(
-    r"(?<![.\w])(find|du|tree|tar|rsync)\s|\b(walk|rglob|recursive)\b|\s-\w*R|grep +-\w*r"
-)
-"""Such code passes an unlisted folder by without entering it, so it is shown all folders whole."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +45,7 @@ class JobCall:
     """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`.
 
     `guessed` has the undeclared paths that it gets because its code names them, and `sent` all that it gets.
+    `words` may be the names of other files. `turn` is that of `UndeclaredFiles` when the call was planned.
     """
 
     options: dict[str, Any]
@@ -44,6 +53,8 @@ class JobCall:
     moved: list[tuple[str, Path]]
     guessed: set[str]
     sent: set[str]
+    words: set[str]
+    turn: int
 
     def within(self, environment: Path | None) -> JobCall:
         """Return the call with an `environment`, unless it has its own."""
@@ -71,7 +82,7 @@ class CallPlanner:
         declared: Collection[str],
         shared: Collection[str],
         without: Collection[str],
-        lost: LostFiles,
+        undeclared: UndeclaredFiles,
     ) -> None:
         self._without = {normal_name(Path(name).expanduser()) for name in without}
         self._settings = home_settings(self._without)
@@ -83,18 +94,15 @@ class CallPlanner:
         self._declared = declared
         included = (Path(one.get_path_or_uri(secret_free=True)) for one in dag.workflow.included)
         self._snakefiles = list(map(read_code, included))
-        self._lost = lost
+        self._undeclared = undeclared
+        self._missed = MissedPaths()
         self._collation = collation()
-        self._job_count = -1
-        self._makers: dict[str, tuple[Any, bool]] = {}
-        """The job that makes each file, and whether the file is temporary."""
-        self._written_folders: set[str] = set()
-        self._note_products()
-        self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp(), self._without)
+        self.files = WorkflowFiles(dag, undeclared)
+        started = dag.workflow.start_time.timestamp()
+        self.sources = ProjectSources(self.files.is_written, started, self._without)
 
     def plan(self, job: Any, limits: dict[str, Any]) -> JobCall:
         """Return a job's call with the options `limits`, or raise `RuleRefused`."""
-        self._note_products()
         members = members_of(job)
         planned = {one: plan_step(one) for one in members}
         environments = set(map(environment_file, members))
@@ -116,36 +124,38 @@ class CallPlanner:
         }
         words = [word for each in planned.values() for word in each.words]
         sources = [name for each in planned.values() for name in each.sources]
-        named = named_paths(words, sources, inputs, self._is_made)
+        named = named_paths(words, sources, inputs, self.files.is_made)
         for each in planned.values():
             known = {*self._declared, *each.step["env"]}
             refuse_set(self._snakefiles, known)
             refuse_read([each.code, *map(read_code, map(Path, named.code))], known)
-        sent = inputs | sendable(named, lambda name: name not in products and self._is_steady(name))
-        # Such a rule sees only its input on this machine too.
-        is_minimal = all(str(one.rule.shadow_depth).endswith("minimal") for one in members)
-        codes = [*(each.code for each in planned.values()), *map(read_code, map(Path, named.code))]
-        named.listed.discard(".")
-        if any(map(SEARCHES.search, codes)):
-            named.listed.add(".")
-        listing = self._listing(named, sent, products, is_minimal=is_minimal)
+        turn = self._undeclared.turn
+        missed = self._missed.of(job)
+        named.listed |= set(filter(os.path.isdir, missed))
+        is_steady = self.files.is_steady
+        sent = inputs | sendable(named, lambda name: name not in products and is_steady(name))
+        sent |= set(filter(is_steady, filter(os.path.isfile, missed - products)))
+        listing = self._listing(named, sent, products)
         declared = self._behind_links(listing, inputs)
-        if edited := self._lost.outdated(inputs | declared | self._shared):
+        if edited := self._undeclared.outdated(inputs | declared | self._shared):
             raise RuleRefused(
                 f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
                 "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
             )
-        guessed = set(filter(self._is_steady, self._behind_links(listing, sent - inputs))) - declared
+        guessed = set(filter(is_steady, self._behind_links(listing, sent - inputs))) - declared
         sent = declared | guessed
         # This comes last, because a link that a miner has reported must not choose a file to send.
-        if not is_minimal:
-            self._lost.amend(listing, products)
-            sent |= self._sources_beside(sent)
+        growing = self._undeclared.amend(listing, products)
+        sent |= self._sources_beside(sent)
+        carrier = f"{STATE}/carried-{secrets.token_hex(8)}"
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
             listing=listing.rows,
             links=listing.links,
             detours=listing.detours,
+            growing=growing,
+            mount=TOP,
+            carrier=carrier,
             settings=self._settings,
             umask=self._umask,
             expected=sorted(named.outside - cached),
@@ -157,31 +167,31 @@ class CallPlanner:
         options = limits | {
             "conda": environment,
             "files": [self._entry(name) for name in sorted(sent - moved)],
-            "outputs": [*map(output_name, outputs), *logs],
+            "outputs": [*map(output_name, outputs), *logs, f"{carrier}/"],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
-        return JobCall(
-            options, order, [(name, Path(name)) for name in sorted(moved)], guessed, sent | self._shared
-        )
+        # An index, or another file of the same name, usually lies beside a declared one.
+        stems = {os.path.splitext(name)[0] for name in inputs | products}  # noqa: PTH122 - it never raises
+        arrivals = [(name, Path(name)) for name in sorted(moved)]
+        return JobCall(options, order, arrivals, guessed, sent | self._shared, named.words | stems, turn)
+
+    def learn(self, job: Any, call: JobCall, missed: Missed) -> bool:
+        """Return whether a failed job should run again, because its next call gets what it has `missed`."""
+        is_offered = partial(self.files.is_offered, words=call.words, tracked=self.sources.tracked or set())
+        return self._missed.learn(job, missed, call.order["listing"], is_offered)
 
     def _sources_beside(self, sent: set[str]) -> set[str]:
         """Return the project's sources that a job does not get anyway."""
         whole = sent | self._shared
         names = (name for name in self.sources.unchanged() if whole.isdisjoint(steps_of(name)))
-        return set(filter(self._is_steady, names))
+        return set(filter(self.files.is_steady, names))
 
-    def _listing(
-        self, named: NamedPaths, sent: set[str], products: set[str], *, is_minimal: bool
-    ) -> ProjectListing:
+    def _listing(self, named: NamedPaths, sent: set[str], products: set[str]) -> ProjectListing:
         """Return what a job sees of the project, or raise `RuleRefused` if that is too much."""
-        if is_minimal:
-            files = {name: Path(name).stat() for name in sent if is_inside(name) and Path(name).is_file()}
-            return ProjectListing(
-                [(name, one.st_size, one.st_mode & 0o777, 0) for name, one in files.items()]
-            )
         whole = _with_real_names(sent | self._shared | named.listed)
         own = _with_real_names(products)
-        listing = list_project(whole | own | named.files, own, whole, self._without)
+        outside = folders_outside(sent | products)
+        listing = list_project(whole | own | named.files, own, whole, self._without, outside)
         if listing.overflows:
             raise RuleRefused(
                 f"the project has over {ENTRIES_MAX:,} files, such as those in {listing.overflows!r}: "
@@ -198,41 +208,11 @@ class CallPlanner:
             found.add(target if is_inside(target) and not is_hidden(target) else name)
         return found
 
-    def _note_products(self) -> None:
-        """Learn what the jobs write. Only a checkpoint adds jobs."""
-        if len(self._dag.jobs) == self._job_count:
-            return
-        self._job_count = len(self._dag.jobs)
-        for job in self._dag.jobs:
-            for file in job.products():
-                name = normal_name(file)
-                self._makers[name] = job, is_flagged(file, "temp")
-                self._written_folders.update(map(str, Path(name).parents))
-
-    def _is_made(self, name: str) -> bool:
-        return any(str(path) in self._makers for path in (name, *Path(name).parents))
-
-    def _is_written(self, name: str) -> bool:
-        """Return whether any rule can write a path, even if this run does not ask for it."""
-        return name in self._makers or any(rule.is_producer(name) for rule in self._dag.workflow.rules)
-
-    def _is_steady(self, name: str) -> bool:
-        """Return whether a path is up to date, and no job of this run will change or remove it."""
-        if name in self._written_folders or self._lost.holds(name):
-            return False
-        if Path(name).is_dir() and self._lost.outdated({name}):
-            return False
-        for path in (name, *map(str, Path(name).parents)):
-            job, is_temporary = self._makers.get(path, (None, False))
-            if is_temporary or (job and self._dag.needrun(job) and not self._dag.finished(job)):
-                return False
-        return True
-
     def _entry(self, name: str) -> str:
         """Return a path's entry in ``files=``. Only what a rule makes or names takes hidden files."""
-        is_whole = is_inside(name) and (is_hidden(name) or (name in self._makers and os.path.isdir(name)))  # noqa: PTH112
+        is_whole = is_inside(name) and (is_hidden(name) or self.files.is_made_folder(name))
         # A miner may have made a link, and must not gain its target's hidden files by that.
-        is_whole &= not (self._is_made(name) and Path(name).is_symlink())
+        is_whole &= not (self.files.is_made(name) and Path(name).is_symlink())
         # The dot keeps a name such as ``~a`` or ``hf://a`` literal.
         return WHOLE + name if is_whole else os.path.join(".", name)  # noqa: PTH118
 

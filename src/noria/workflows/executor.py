@@ -6,6 +6,7 @@ import shutil
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,14 +28,13 @@ from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import run_job, some
 from noria.workflows.limits import JobLimits
-from noria.workflows.listing import LostFiles
+from noria.workflows.misses import missed_by
 from noria.workflows.orders import JobReport
 from noria.workflows.reruns import common_hash, record_common
 from noria.workflows.results import (
     NO_MODULE,
     clear_products,
     hints_for,
-    lacked_programs,
     place_logs,
     reason_of,
     restore_details,
@@ -47,6 +47,7 @@ from noria.workflows.software import (
     lock_note,
     uses_conda,
 )
+from noria.workflows.undeclared import UndeclaredFiles
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
@@ -65,8 +66,17 @@ ACTIVATED: Final = (
     "but without those from pip. Pass --noria-conda {prefix} to give them to all rules from the start"
 )
 NOT_RETURNED: Final = (
-    "{rule} has written or removed {names}, which does not return: add it to the rule's output if you or "
-    "a local rule need it"
+    "{rule} has changed {names} without declaring that, and this change does not return: add the path to the "
+    "rule's output if you or another rule need it"
+)
+CLASHED: Final = (
+    "{rule} and another job have written {names} at the same time, so it returns only if both agree: let "
+    "each job write its own file, especially if they append to it"
+)
+REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
+SEARCHED: Final = (
+    "{rule} may look into {names}, so it runs again and is shown all names there. If those do not matter, "
+    "name the folder in --noria-without"
 )
 
 
@@ -90,11 +100,11 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         common_hash()
         self._activated: dict[str, Path] = {}
         """The activated environment's pin file for each rule that has missed one of its programs."""
-        self._lost = LostFiles()
+        self._undeclared = UndeclaredFiles()
         declared = {*self._secrets, *locale_variables()}
         shared = _listed(workflow.executor_settings.files)
         without = _listed(workflow.executor_settings.without)
-        self._planner = CallPlanner(self.dag, declared, shared, without, self._lost)
+        self._planner = CallPlanner(self.dag, declared, shared, without, self._undeclared)
         self._native: NativeExecutor | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
@@ -114,20 +124,10 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""
         self._opened()
+        self._planner.files.update()
         info = SubmittedJobInfo(job)
         self.report_job_submission(info)
-        try:
-            self.workflow.async_run(clear_products(members_of(job)))
-            # After a crash, Snakemake then distrusts any output that has already arrived.
-            job.register()
-            call = self._planner.plan(job, self._limits.fit(job))
-            self._announce(job.name, call.guessed)
-            self._submit(info, call.within(self._common or self._activated.get(job.name)))
-        except Exception as error:
-            self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
-            return
-        if (count := len(call.order["listing"])) > SLOW_ENTRIES:
-            self._warn_once("", SLOW.format(count=count))
+        self._start(info)
 
     def shutdown(self) -> None:
         """Close the job. Snakemake has waited for all that it wants."""
@@ -160,6 +160,22 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             warnings.filterwarnings("ignore", category=FileNotWritten)
         return self._native
 
+    def _start(self, info: SubmittedJobInfo) -> None:
+        """Make a job's first call, or a repeat."""
+        job = info.job
+        try:
+            self.workflow.async_run(clear_products(members_of(job)))
+            # After a crash, Snakemake then distrusts any output that has already arrived.
+            job.register()
+            call = self._planner.plan(job, self._limits.fit(job))
+            self._announce(job.name, call.guessed)
+            self._submit(info, call.within(self._common or self._activated.get(job.name)))
+        except Exception as error:
+            self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
+            return
+        if (count := len(call.order["listing"])) > SLOW_ENTRIES:
+            self._warn_once("", SLOW.format(count=count))
+
     def _submit(self, info: SubmittedJobInfo, call: JobCall) -> None:
         future = self._opened().options(**call.options).submit(run_job, call.order, call.moved)
         if (file := call.options["conda"]) and str(file) not in self._warned:
@@ -168,34 +184,27 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 self._warn_once(str(file), note)
         future.add_done_callback(lambda _: self._report_later(info, call, future))
 
-    def _repeat_activated(self, info: SubmittedJobInfo, call: JobCall, programs: list[str]) -> bool:
-        """Start a job again if the activated environment has a program that it lacked. Return whether so."""
+    def _has_remedy(self, job: Any, call: JobCall, error: BaseException, *, lacks_module: bool) -> bool:
+        """Return whether a failed job should run again, because its next call gets what this one lacked."""
+        missed = missed_by(error)
+        # Only a shell starts the ``python`` of the activated environment, which may have the module.
+        pythons = ["python"] if lacks_module and all(one.is_shell for one in members_of(job)) else []
+        if self._planner.learn(job, call, missed):
+            self._warn_of(job.name, {REPEATED: missed["files"], SEARCHED: missed["folders"]})
+            return True
+        return self._activate(job, call, missed["programs"] or pythons) or self._limits.widen(job, error)
+
+    def _activate(self, job: Any, call: JobCall, programs: list[str]) -> bool:
+        """Give a rule the activated environment if that has a program that it lacked. Return whether so."""
         if call.order["has_conda"] or (prefix := activated_with(programs)) is None:
             return False
         self._warn_once(str(prefix), ACTIVATED.format(names=some(programs), prefix=prefix))
         try:
-            if info.job.name not in self._activated:
-                self._activated[info.job.name] = pin_file_of(prefix)
-            # The first attempt's logs must not pass for the second's.
-            for log in (log for job in members_of(info.job) for log in job.log):
-                Path(log).unlink(missing_ok=True)
-            self._submit(info, call.within(self._activated[info.job.name]))
-        except Exception as refusal:
-            self.logger.error(printable(f"Noria cannot use the activated environment: {reason_of(refusal)}"))
+            if job.name not in self._activated:
+                self._activated[job.name] = pin_file_of(prefix)
+        except (RuleRefused, OSError) as refusal:
+            self.logger.error(printable(f"Noria cannot use the activated environment: {refusal}"))
             return False
-        return True
-
-    def _repeat_wider(self, info: SubmittedJobInfo, error: BaseException) -> bool:
-        """Start a job again if it gets more memory after this error. Return whether so."""
-        job = info.job
-        if not self._limits.widen(job, error):
-            return False
-        try:
-            self.workflow.async_run(clear_products(members_of(job)))
-            call = self._planner.plan(job, self._limits.fit(job))
-            self._submit(info, call.within(self._common or self._activated.get(job.name)))
-        except Exception as refusal:
-            self._fail(info, f"Noria cannot run {job.name}: {reason_of(refusal)}")
         return True
 
     def _report_later(self, info: SubmittedJobInfo, call: JobCall, future: NativeFuture[Any]) -> None:
@@ -221,11 +230,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             lines = printable(future.log).splitlines()
         ends = place_logs(members, future.kept) if error is not None and future.kept else []
         hints = hints_for([*lines, *ends])
-        # Only a shell starts the ``python`` of the activated environment, which may have the module.
-        pythons = ["python"] if NO_MODULE in hints and all(job.is_shell for job in members) else []
-        if error is not None and self._repeat_activated(info, call, lacked_programs(error) or pythons):
-            return
-        if error is not None and self._repeat_wider(info, error):
+        if error is not None and self._has_remedy(info.job, call, error, lacks_module=NO_MODULE in hints):
+            self._start(info)
             return
         if shown := [line for line in lines if line and not line.startswith(LOST)]:
             show("\n".join(shown))
@@ -233,25 +239,41 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             ends += hints
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
-        measures, undeclared, links, modes = msgspec.convert(future.result(), JobReport)
+        report = msgspec.convert(future.result(), JobReport)
+        returned = self._take_undeclared(info.job.name, call, report)
         try:
-            restore_details(members, call.sent, links, modes)
+            restore_details(members, call.sent | returned, report["links"], report["modes"])
         except RuleRefused as refusal:
             self._fail(info, f"{info.job.name} failed on Noria: {refusal}")
             return
-        for job, own in zip(members, measures, strict=True):
+        for job, own in zip(members, report["measures"], strict=True):
             record_common(job)
             if job.benchmark:
                 write_benchmark(job, own)
-        if not all(job.is_shadow for job in members) and (names := self._lost.add(undeclared)):
-            self._warn_once(info.job.name, NOT_RETURNED.format(rule=info.job.name, names=some(names)))
         self.report_job_success(info)
+
+    def _take_undeclared(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
+        """Return the undeclared files that a job has added to the project, and name those that it has not."""
+        carrier = Path(call.order["carrier"])
+        may_write = partial(self._planner.files.may_write, words=call.words)
+        try:
+            returned, lost, clashed = self._undeclared.take(report, carrier, call.turn, may_write)
+        finally:
+            shutil.rmtree(carrier, ignore_errors=True)
+        self._warn_of(rule, {NOT_RETURNED: lost, CLASHED: clashed})
+        return returned
 
     def _announce(self, rule: str, guessed: set[str]) -> None:
         """Name each path that leaves this machine without being declared, once."""
         if names := ", ".join(map(repr, sorted(guessed - self._guessed))):
             self._guessed |= guessed
             self.logger.warning(f"noria: {GUESSED.format(rule=rule, names=names)}")
+
+    def _warn_of(self, rule: str, paths: dict[str, list[str]]) -> None:
+        """Give each warning that has paths, once for a rule."""
+        for text, names in paths.items():
+            if names:
+                self._warn_once(text + rule, printable(text.format(rule=rule, names=some(names))))
 
     def _warn_once(self, topic: str, message: str) -> None:
         if self._warned.claim(topic):

@@ -12,20 +12,20 @@ import signal
 import stat
 import sys
 import time
-from contextlib import suppress
+from contextlib import chdir
 from pathlib import Path
 from typing import Final
 
+from noria.workflows.changes import carry, changes_of, statuses, versions
 from noria.workflows.links import ProjectLinks
-from noria.workflows.orders import FOLDER, REMOVED, Change, JobOrder, JobReport, Measure, RuleStep
+from noria.workflows.orders import JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.shadows import unshadow, working_folder
 from noria.workflows.stand_ins import StandIns
 
-OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
-"""What programs write there is no result."""
+STATE: Final = ".snakemake/noria"
 CLOCKED: Final = "/dev/shm"
 """Links here note that they were followed, which those on a disk with ``noatime`` do not."""
 SHOWN_MAX: Final = 5
-UNDECLARED_MAX: Final = 20_000
 JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
 """This Python runs a ``run:`` block, whose bytecode fits no other."""
 PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
@@ -33,7 +33,7 @@ SEARCH_VARIABLE: Final = "SNAKEMAKE_PACKAGES"
 """The Python that runs a script, and the folders in which it finds Snakemake after its own packages."""
 CONDA_CONFLICTS: Final = ("R_LIBS", "PYTHONPATH", "PERLLIB", "PERL5LIB")
 """Snakemake removes these variables for a rule with a conda environment."""
-NOT_FOUND: Final = ".snakemake/noria/not-found"
+NOT_FOUND: Final = f"{STATE}/not-found"
 HANDLER_VARIABLE: Final = "BASH_FUNC_command_not_found_handle%%"
 HANDLER: Final = '() {{ echo "$1: command not found" >&2; echo "$1" >> {path}; return 127; }}'
 """Bash goes on after a missing program in ``<(...)``, ``$(...)`` or a condition, so each one is noted."""
@@ -58,8 +58,6 @@ DETOURED: Final = (
     "the link's target in the rule's input, or make the rule local"
 )
 READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
-READS_MODES: Final = re.compile(r"\b(tar|zip|rsync|stat|st_mode|W_OK|copy2|cp +-\w*[ap]|ls +-\w*l)|\s-w\s")
-"""Only for such code is it worth copying a large input, to give it its true mode."""
 ABSENT: Final = (
     "it names {names}, which its machine lacks: add that to the rule's input or to --noria-files, ask the "
     "owners to offer it with --native-path, or make the rule local"
@@ -89,62 +87,81 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     products = [name for step in steps for name in step["products"]]
     texts = [text for step in steps for text in step["commands"]]
     texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
-    code = "\n".join(texts)
     links = ProjectLinks(order["links"], order["detours"])
-    stand_ins = StandIns(CLOCKED)
+    stand_ins = StandIns(CLOCKED, STATE)
     made: dict[str, os.stat_result] = {}
     try:
         for step in steps:
             _prepare(step)
-        os.makedirs(os.path.dirname(NOT_FOUND), exist_ok=True)
+        os.makedirs(order["carrier"])
         Path(NOT_FOUND).write_bytes(b"")
         links.lay_links()
-        sent = _versions()
+        sent = versions(order["mount"])
         links.lay_detours()
-        if links.taken and READS_LINKS.search(code):
+        if links.taken and any(map(READS_LINKS.search, texts)):
             raise RuntimeError(DETOURED.format(names=some(links.taken)))
         listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
         listing += [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
-        stand_ins.lay(listing, copies_shared=bool(READS_MODES.search(code)))
+        stand_ins.lay(listing, order["growing"])
         measures = _run_watched(order, stand_ins, links)
-        gone = links.names_of(stand_ins.gone()) + [name for name in sent if not os.path.lexists(name)]
-        made = _statuses(products)
+        removed, remoded = stand_ins.altered()
+        gone = links.names_of(removed) + [name for name in sent if not os.path.lexists(name)]
+        made = statuses(products)
         if shown := links.shown_in(name for name, one in made.items() if stat.S_ISREG(one.st_mode)):
             raise RuntimeError(DETOURED.format(names=some(shown)))
         new_links = {name: links.text_of(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
     finally:
         stand_ins.remove()
         links.undo(products, [name for name, one in made.items() if stat.S_ISLNK(one.st_mode)])
-    # These folders have only been made to hold something else.
-    holders = [*links.names_of(stand_ins.folders), *order["links"], *order["detours"], *products]
-    changes = _changes(steps, sent, gone, set(holders))
-    return measures, changes, new_links, _unusual_modes(made, order["umask"])
+    for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
+        Path(name).unlink(missing_ok=True)
+    laid = [*links.names_of(stand_ins.folders), *order["links"], *order["detours"]]
+    changes = changes_of(sent, versions(order["mount"]), gone, laid, products)
+    return {
+        "measures": measures,
+        "changes": changes,
+        "appended": carry(changes, stand_ins.appended(), order["carrier"]),
+        "remoded": dict(zip(links.names_of(remoded), remoded.values(), strict=True)),
+        "links": new_links,
+        "modes": _unusual_modes(made, order["umask"]),
+    }
 
 
 def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
     base = _variables(order["has_conda"])
     try:
-        measures = [each for layer in order["layers"] for each in _run_layer(layer, base)]
-    except RuntimeError as error:
-        if reason := _missed(order, stand_ins, links):
-            raise RuntimeError(reason) from error
+        # On a disk that cannot tell, the job must be repeated in any case.
+        layers = [] if stand_ins.entered() else order["layers"]
+        measures = [each for layer in layers for each in _run_layer(layer, base)]
+    except (RuntimeError, OSError) as error:
+        if miss := _miss(order, stand_ins, links):
+            raise miss from error
         raise
-    if reason := _missed(order, stand_ins, links):
-        raise RuntimeError(reason)
+    if miss := _miss(order, stand_ins, links):
+        raise miss
     return measures
 
 
-def _missed(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> str:
-    used = links.names_of(stand_ins.used())
-    lacked = sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines()))
-    reasons = {
-        SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in used],
-        USED: used,
-        ENTERED: links.names_of(stand_ins.entered()),
-        LACKED: lacked,
+def _miss(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> RuntimeError | None:
+    """Return the error of a job that has lacked something, with the attributes of `Missed`."""
+    missed: Missed = {
+        "files": links.names_of(stand_ins.used()),
+        "folders": links.names_of(stand_ins.entered()),
+        "programs": sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
-    return next((text.format(names=some(names)) for text, names in reasons.items() if names), "")
+    reasons = {
+        SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
+        USED: missed["files"],
+        ENTERED: missed["folders"],
+        LACKED: missed["programs"],
+    }
+    for text, names in reasons.items():
+        if names:
+            error = RuntimeError(text.format(names=some(names)))
+            vars(error).update(missed)
+            return error
+    return None
 
 
 def some(names: list[str]) -> str:
@@ -204,12 +221,14 @@ def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure
     """Run steps at the same time. One that fails ends the others, which may wait for its pipe."""
     measures: list[list[Measure]] = [[] for _ in layer]
     running: dict[int, tuple[int, float]] = {}
+    folders = list(map(working_folder, layer))
 
     def start_next(index: int) -> None:
         step = layer[index]
         for command in step["commands"][len(measures[index]) :][:1]:
             began = time.monotonic()
-            running[_spawn(step["shell"], command, base | step["env"])] = index, began
+            with chdir(folders[index]):
+                running[_spawn(step["shell"], command, base | step["env"])] = index, began
 
     try:
         for index in range(len(layer)):
@@ -228,6 +247,9 @@ def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure
     finally:
         for pid in running:
             os.kill(pid, signal.SIGKILL)
+        # A failed step's logs return too.
+        for step, folder in zip(layer, folders, strict=True):
+            unshadow(step, folder)
     for name in (name for step in layer for name in step["touched"]):
         if name.endswith("/"):
             os.makedirs(name, exist_ok=True)
@@ -250,51 +272,6 @@ def _spawn(shell: str, command: str, variables: dict[str, str]) -> int:
     return os.posix_spawn(program, [program, "-c", command], variables, setsigdef=restored)
 
 
-def _statuses(tops: list[str], skipped: tuple[str, ...] = ()) -> dict[str, os.stat_result]:
-    """Return the status of each path at or below the `tops`, without following a link."""
-    found = {}
-    pending = list(tops)
-    while pending:
-        name = pending.pop()
-        with suppress(OSError):
-            found[name] = os.lstat(name)
-            if stat.S_ISDIR(found[name].st_mode):
-                pending += [
-                    f"{name}/{one}".removeprefix("./") for one in os.listdir(name) if one not in skipped
-                ]
-    return found
-
-
-def _versions() -> dict[str, tuple[int, int]]:
-    """Return the size and the time of each path below the working folder. A folder has neither."""
-    return {
-        name: (FOLDER, 0) if stat.S_ISDIR(status.st_mode) else (status.st_size, status.st_mtime_ns)
-        for name, status in _statuses(["."], OWN_FOLDERS).items()
-    }
-
-
 def _unusual_modes(made: dict[str, os.stat_result], umask: int) -> dict[str, int]:
     modes = {name: one.st_mode & 0o777 for name, one in made.items() if not stat.S_ISLNK(one.st_mode)}
     return {name: mode for name, mode in modes.items() if mode not in (0o666 & ~umask, 0o777 & ~umask)}
-
-
-def _changes(
-    steps: list[RuleStep], sent: dict[str, tuple[int, int]], gone: list[str], laid: set[str]
-) -> list[Change]:
-    """Return the undeclared paths that the steps have written, or that are `gone`."""
-    for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
-        Path(name).unlink(missing_ok=True)
-    products = tuple(f"{name}/" for step in steps for name in step["products"])
-    known = laid | {str(parent) for name in laid for parent in Path(name).parents}
-    changes: list[Change] = [(name, REMOVED, 0, "") for name in dict.fromkeys(gone)]
-    for name, version in _versions().items():
-        if sent.get(name) != version and not (version[0] == FOLDER and name in known):
-            text = os.readlink(name) if os.path.islink(name) else ""
-            changes.append((name, version[0], os.lstat(name).st_mode & 0o777, text))
-    changes = [change for change in changes if not f"{change[0]}/".startswith(products)]
-    if len(changes) > UNDECLARED_MAX:
-        raise RuntimeError(
-            f"it leaves over {UNDECLARED_MAX:,} undeclared files, which later rules miss: declare their "
-            "folder as an output, or write them to $TMPDIR"
-        )
-    return changes

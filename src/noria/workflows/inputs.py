@@ -36,6 +36,7 @@ WORD: Final = re.compile(r"""[^\s"'`=,;:|&<>(){}\x00]+""")
 QUOTED: Final = re.compile(r""""([^"\n\x00]+)"|'([^'\n\x00]+)'""")
 PATTERN: Final = re.compile(r"(?=.*[*?])(?=.*[./])(?=.*\w)")
 """A word with a wildcard that is more than an operator."""
+SEPARATOR: Final = re.compile(r"[/._-]")
 MATCHES_MAX: Final = 1000
 CODE_BYTES_MAX: Final = 1 << 20
 PATH_LENGTH_MAX: Final = 1024
@@ -55,6 +56,8 @@ class NamedPaths:
         The scripts among the files, without those that only lie beside one.
     outside
         The others. They are not sent, because they may be the machine's own, or a data set that it offers.
+    words
+        All that may be a name in the code, whether or not it exists.
     """
 
     files: set[str] = field(default_factory=set)
@@ -62,6 +65,7 @@ class NamedPaths:
     listed: set[str] = field(default_factory=set)
     code: set[str] = field(default_factory=set)
     outside: set[str] = field(default_factory=set)
+    words: set[str] = field(default_factory=set)
 
 
 def normal_name(path: object) -> str:
@@ -85,6 +89,26 @@ def quoted_in(source: str) -> set[str]:
     return {double or single for double, single in QUOTED.findall(source)}
 
 
+def names_in(texts: Iterable[str]) -> set[str]:
+    """Return the texts and their words as normal names. Of ``data/{sample}.csv``, one is ``data``."""
+    words = {word for text in texts if len(text) <= PATH_LENGTH_MAX for word in (text, *WORD.findall(text))}
+    return {normal_name(word.partition("*")[0]).lstrip("/") for word in words} - {"", ".", ".."}
+
+
+def strings_in(value: object) -> Iterator[str]:
+    """Yield the strings and paths in some plain data."""
+    if isinstance(value, str | Path):
+        yield str(value)
+    elif isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from strings_in(item)
+
+
+def starts_of(name: str) -> set[str]:
+    """Return a name and its beginnings up to each separator, such as ``a``, ``a/b`` and ``a/b_``."""
+    return {name, *(name[:end] for found in SEPARATOR.finditer(name) for end in found.span())}
+
+
 def named_paths(
     words: Iterable[str], scripts: Iterable[str], inputs: Iterable[str], is_made: Callable[[str], bool]
 ) -> NamedPaths:
@@ -96,6 +120,7 @@ def named_paths(
     words = set(words)
     for word in words:
         _add_word(named, word)
+    named.words |= names_in(words)
     for name in inputs:
         stems = {name, str(Path(name).with_suffix(""))} if Path(name).name not in ("", "..") else ()
         indexes = (stem + suffix for stem in stems for suffix in INDEX_SUFFIXES)
@@ -106,7 +131,9 @@ def named_paths(
     for name in named.code:
         folder = Path(name).parent
         named.files.update(_code_in(folder.absolute()))
-        for word in quoted_in(read_code(Path(name))):
+        quoted = quoted_in(read_code(Path(name)))
+        named.words |= names_in(quoted)
+        for word in quoted:
             _add_word(named, word)
             _add_word(named, str(folder / word))
     return named

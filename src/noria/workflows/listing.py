@@ -1,12 +1,10 @@
-"""Lists the project for the stand-ins of a job, and remembers the undeclared files that jobs have written."""
+"""Lists the project for the stand-ins of a job."""
 
 from __future__ import annotations
 
-import json
 import os
 import stat
-import threading
-import time
+import tempfile
 from collections import deque
 from collections.abc import Collection, Iterable, Set
 from contextlib import suppress
@@ -16,8 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.inputs.snapshot import steps_of
-from noria.primitives.disk.files import write_atomically
-from noria.workflows.orders import FOLDER, REMOVED, UNLISTED, Change, Listed
+from noria.workflows.orders import FOLDER, UNLISTED, Listed
 
 STATE: Final = Path(".snakemake/noria")
 ENTRIES_MAX: Final = 100_000
@@ -30,8 +27,6 @@ STATE_MARKS: Final = (
     ("chain.json", "store/"),
 )
 """What the folders of a local network, of a miner or a group's member, and of a node contain."""
-LOST_MAX: Final = 100_000
-SIZE_MAX: Final = 1 << 40
 HOPS_MAX: Final = 40
 """Linux follows no longer chain of links."""
 
@@ -56,16 +51,23 @@ class ProjectListing:
 
 
 def list_project(
-    near: Iterable[str], products: Collection[str], whole: Set[str], without: Collection[str] = ()
+    near: Iterable[str],
+    products: Collection[str],
+    whole: Set[str],
+    without: Collection[str] = (),
+    outside: Iterable[str] = (),
 ) -> ProjectListing:
     """List the working folder, but neither a job's `products` nor what lies in the folders `without`.
 
-    Of a hidden folder, an environment or a folder behind a detour, only the top and the way to the `near`
-    paths are listed, unless it lies in one of the `whole` paths.
+    Of a hidden folder, an environment, a folder behind a detour or one of the `outside` folders, only the top
+    and the way to the `near` paths are listed, unless it lies in one of the `whole` paths.
     """
     first = {step for name in near for step in steps_of(name)}
     listing = ProjectListing()
     pending = deque([(".", Path().stat(), False, False)])
+    outside = set(outside)
+    tops = (name for name in sorted(outside) if outside.isdisjoint(steps_of(name)[:-1]))
+    pending += [(name, Path(name).stat(), True, True) for name in tops if Path(name).is_dir()]
     while pending:
         folder, own, is_shallow, is_outside = pending.popleft()
         room = max(ENTRIES_MAX - len(listing.rows) - len(listing.links), 0)
@@ -77,7 +79,7 @@ def list_project(
             listing.overflows = folder
             break
         is_shallow |= folder != "." and any(one.name in ENVIRONMENT_MARKS for one in entries)
-        is_shallow &= whole.isdisjoint([".", *steps_of(folder)])
+        is_shallow &= whole.isdisjoint(steps_of(folder))
         for entry in entries:
             name = entry.path.removeprefix("./")
             if name in products or (status := _status(listing, name, entry, is_outside=is_outside)) is None:
@@ -102,6 +104,13 @@ def is_inside(name: str) -> bool:
     return name.partition("/")[0] not in ("", ".", "..")
 
 
+def folders_outside(names: Iterable[str]) -> set[str]:
+    """Return the folders of those paths that lie outside the project, except such as hold all a user has."""
+    wide = (Path.cwd(), Path.home().resolve(), Path(tempfile.gettempdir()).resolve())
+    parents = {Path(name).parent for name in names if not is_inside(name)}
+    return {str(one) for one in parents if not any(each.is_relative_to(one.resolve()) for each in wide)}
+
+
 def _entries(folder: str, count: int) -> list[os.DirEntry[str]] | None:
     """Return a folder's first entries; None if it cannot be read."""
     try:
@@ -119,7 +128,7 @@ def _status(
     with suppress(OSError):
         if entry.name in SKIPPED or (entry.is_dir() and _is_own_state(name)):
             return None
-        if entry.is_symlink():
+        if entry.is_symlink() and is_inside(name):
             text = os.readlink(name)  # noqa: PTH115 - it keeps the spelling
             target = _target_of(name, text)
             stays = not is_outside and (target == "." or is_inside(target))
@@ -137,74 +146,3 @@ def _target_of(link: str, text: str) -> str:
 
 def _is_own_state(folder: str) -> bool:
     return any(all(os.path.lexists(f"{folder}/{name}") for name in marks) for marks in STATE_MARKS)
-
-
-class LostFiles:
-    """The undeclared files that jobs have written. They never return, but later jobs get stand-ins.
-
-    The record outlasts a run, since the job that reads such a file may belong to the next. Thread-safe.
-    """
-
-    def __init__(self) -> None:
-        self._path = STATE / "undeclared.json"
-        self._lock = threading.Lock()
-        self._files: dict[str, tuple[int, int, int, str]] = {}
-        """The size, time, mode and link text of each."""
-        with suppress(OSError, ValueError, TypeError, AttributeError):
-            stored = json.loads(self._path.read_bytes())
-            self._files = {
-                name: (int(size), int(time_ns), int(mode), str(text))
-                for name, (size, time_ns, mode, text) in stored.items()
-            }
-
-    def add(self, written: Iterable[Change]) -> list[str]:
-        """Note what a miner has reported, and return the names that are plausible."""
-        now = time.time_ns()
-        new = {
-            name: (size, now, mode & 0o777, text)
-            for name, size, mode, text in written
-            if _is_plausible(name, size, text)
-        }
-        if new:
-            with self._lock:
-                self._files = dict(list((self._files | new).items())[-LOST_MAX:])
-                STATE.mkdir(parents=True, exist_ok=True)
-                write_atomically(self._path, json.dumps(self._files).encode(), sync="nothing")
-        return sorted(new.keys() - {name.rpartition("/")[0] for name in new})
-
-    def holds(self, name: str) -> bool:
-        """Return whether this machine lacks the latest version of a file."""
-        if name not in self._files:
-            return False
-        if self._files[name][0] == FOLDER:
-            return not os.path.lexists(name)
-        try:
-            return Path(name).lstat().st_mtime_ns < self._files[name][1]
-        except OSError:
-            return True
-
-    def outdated(self, paths: Set[str]) -> list[str]:
-        """Return this machine's files at or below the `paths` that a job has since changed or removed."""
-        starts = tuple("" if path == "." else f"{path}/" for path in paths)
-        below = (name for name in list(self._files) if f"{name}/".startswith(starts))
-        return sorted(name for name in below if os.path.lexists(name) and self.holds(name))
-
-    def amend(self, listing: ProjectListing, products: Collection[str]) -> None:
-        """Make a listing show what earlier jobs have left, except for a job's own `products`."""
-        own = tuple(f"{name}/" for name in products)
-        files = list(self._files.items())
-        held = {name: row for name, row in files if not f"{name}/".startswith(own) and self.holds(name)}
-        listing.rows = [row for row in listing.rows if row[0] not in held]
-        for name, (size, time_ns, mode, text) in held.items():
-            listing.links.pop(name, None)
-            listing.detours.pop(name, None)
-            if text:
-                listing.links[name] = text
-            elif size != REMOVED:
-                listing.rows.append((name, size, mode, time_ns))
-
-
-def _is_plausible(name: str, size: int, text: str) -> bool:
-    is_text = (name + text).isprintable() and len(name) < 1024 and len(text) < 4096
-    is_normal = is_text and name == os.path.normpath(name)
-    return is_normal and is_inside(name) and (0 <= size <= SIZE_MAX or size in (REMOVED, FOLDER))

@@ -17,8 +17,39 @@ Change: TypeAlias = tuple[str, int, int, str]
 """An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
-JobReport: TypeAlias = tuple[list[list[Measure]], list[Change], dict[str, str], dict[str, int]]
-"""The measures of each step, the undeclared changes, and the products' link texts and unusual modes."""
+
+
+class JobReport(TypedDict):
+    """What a successful job tells beside its outputs.
+
+    Attributes
+    ----------
+    measures
+        Those of each step.
+    changes
+        The undeclared ones. The content of a file, if it returns, has its index as its name in the carrier.
+    appended
+        The changed files of which only the new end is there.
+    remoded
+        The new modes of the project's paths that are otherwise unchanged.
+    links, modes
+        The products' link texts and unusual modes.
+    """
+
+    measures: list[list[Measure]]
+    changes: list[Change]
+    appended: list[str]
+    remoded: dict[str, int]
+    links: dict[str, str]
+    modes: dict[str, int]
+
+
+class Missed(TypedDict):
+    """What a job has lacked. These are attributes of its error."""
+
+    files: list[str]
+    folders: list[str]
+    programs: list[str]
 
 
 class RuleStep(TypedDict):
@@ -26,7 +57,7 @@ class RuleStep(TypedDict):
 
     It has one of `commands` for each repeat of a benchmark, and `scripts` holds the files that these start.
     `products` are its outputs and logs, of which `touched` need not be written and `pipes` are no files.
-    A folder in `touched` ends with a slash.
+    A folder in `touched` ends with a slash. `shadow` is the rule's directive, and then it also has `inputs`.
     """
 
     shell: str
@@ -36,6 +67,8 @@ class RuleStep(TypedDict):
     products: list[str]
     touched: list[str]
     pipes: list[str]
+    shadow: str
+    inputs: list[str]
 
 
 class JobOrder(TypedDict):
@@ -49,6 +82,12 @@ class JobOrder(TypedDict):
         The project's paths. Each that the jail lacks gets a stand-in.
     links, detours
         The texts of the project's links, and the real targets of those that leave it.
+    growing
+        The undeclared files of earlier jobs. A job may append to these without their content.
+    mount
+        A link to the highest folder above the project in which a job can write.
+    carrier
+        The folder in which the job's undeclared files return.
     settings
         The names and sizes of the user's files of settings, from the home folder.
     expected
@@ -63,6 +102,9 @@ class JobOrder(TypedDict):
     listing: list[Listed]
     links: dict[str, str]
     detours: dict[str, str]
+    growing: list[str]
+    mount: str
+    carrier: str
     settings: dict[str, int]
     umask: int
     expected: list[str]

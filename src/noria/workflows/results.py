@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Mapping, Sequence, Set
 from pathlib import Path
@@ -16,7 +15,6 @@ from noria.client.errors import MemoryLimitReached, OutOfFuel
 from noria.client.files.inputs.snapshot import steps_of
 from noria.market.requester.errors import BudgetSpent, NotFunded
 from noria.workflows.errors import RuleRefused
-from noria.workflows.guest import LACKED
 from noria.workflows.inputs import normal_name
 from noria.workflows.listing import is_inside
 from noria.workflows.orders import Measure
@@ -133,13 +131,6 @@ def reason_of(error: BaseException) -> str:
     if isinstance(error, NotFunded | BudgetSpent):
         return f"{str(error).removesuffix('.')}. {BUDGET}"
     return ADVICE.get(type(error)) or str(error).removeprefix("run_job failed: ") or type(error).__name__
-
-
-def lacked_programs(error: BaseException) -> list[str]:
-    """Return the programs for whose lack a job has failed."""
-    start, end = LACKED.split("{names}")
-    names, found, _ = reason_of(error).partition(end)
-    return re.findall(r"'([\w.+-]+)'", names) if found and names.startswith(start) else []
 
 
 def hints_for(printed: Sequence[str]) -> list[str]:

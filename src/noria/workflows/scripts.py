@@ -92,7 +92,7 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     content = io.BytesIO()
     script.write_script(preamble, content)
     name = f"{stem}.{file.get_filename()}"
-    text = _start_of(script, language, str(Path(name).absolute()))
+    text = _start_of(script, language, name)
     return RuleCommand(text, {name: content.getvalue()}, source, source * (language == "bash"), paths)
 
 
@@ -124,7 +124,7 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
             "params, or make the rule local"
         ) from error
     scripts = {f"{stem}.py": RUNNER.encode(), f"{stem}.pickle": content.getvalue()}
-    text = f'"${JAIL_PYTHON_VARIABLE}" {stem}.py {stem}.pickle'
+    text = f'"${JAIL_PYTHON_VARIABLE}" {shlex.join(scripts)}'
     values = [value for value in variables.values() if isinstance(value, str)]
     return RuleCommand(text, scripts, "", "\n".join(texts + values), tuple(_own_modules(roots)))
 

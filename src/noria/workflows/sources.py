@@ -24,8 +24,9 @@ FILES_MAX: Final = 64
 FILE_BYTES_MAX: Final = 128 << 10
 BYTES_MAX: Final = 1 << 20
 GIT_SECONDS: Final = 10
-LEFT_OUT: Final = re.compile(rf"secret|passw|credential|token|\\|(\.log|\.out|\.err|{LOG_SUFFIX})\Z", re.I)
-"""Names that suggest a secret, or a file that may grow during the run."""
+SECRET: Final = re.compile(r"secret|passw|credential|token", re.I)
+GROWING: Final = (".log", ".out", ".err", LOG_SUFFIX)
+"""Such a file may change during the run."""
 
 
 class ProjectSources:
@@ -38,12 +39,14 @@ class ProjectSources:
         self, is_written: Callable[[str], bool], started: float, without: Collection[str] = ()
     ) -> None:
         self._versions: dict[str, tuple[int, int]] = {}
+        self.tracked = _tracked()
+        """The files that git tracks; None without a repository."""
         room = BYTES_MAX
-        for name, size, time_ns in _candidates(without):
+        for name, size, time_ns in _candidates(without, self.tracked):
             if len(self._versions) == FILES_MAX:
                 break
             is_product = any(map(is_written, steps_of(name)))
-            if size <= room and time_ns < started * 1e9 and not is_product and _may_travel(name):
+            if size <= room and time_ns < started * 1e9 and not is_product and _is_source(name):
                 self._versions[name] = size, time_ns
                 room -= size
 
@@ -52,10 +55,9 @@ class ProjectSources:
         return [name for name, version in self._versions.items() if _version(name) == version]
 
 
-def _candidates(without: Collection[str]) -> list[tuple[str, int, int]]:
+def _candidates(without: Collection[str], tracked: set[str] | None) -> list[tuple[str, int, int]]:
     if Path.home().resolve().is_relative_to(Path.cwd()):
         return []
-    tracked = _tracked()
     rows = [
         (name, size, time_ns)
         for name, size, _, time_ns in list_project((), (), set(), without).rows
@@ -77,14 +79,19 @@ def _tracked() -> set[str] | None:
     return set(os.fsdecode(done.stdout).split("\0"))
 
 
-def _may_travel(name: str) -> bool:
-    if LEFT_OUT.search(name) or not name.isprintable() or name.partition("/")[0] in RESERVED:
+def _is_source(name: str) -> bool:
+    if name.lower().endswith(GROWING) or name.partition("/")[0] in RESERVED:
         return False
     path = Path(name).absolute()
-    if path.resolve() != path or os.path.lexists(name + LOG_SUFFIX):
+    return path.resolve() == path and not os.path.lexists(name + LOG_SUFFIX) and may_travel(name)
+
+
+def may_travel(name: str) -> bool:
+    """Return whether a call can get a file, and neither its name nor its start suggests a secret."""
+    if SECRET.search(name) or "\\" in name or not name.isprintable():
         return False
     try:
-        with path.open("rb") as file:
+        with Path(name).open("rb") as file:
             content = file.read(FILE_BYTES_MAX)
         refuse_keys(name, content)
     except (OSError, CannotTravel):

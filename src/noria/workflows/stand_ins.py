@@ -7,11 +7,13 @@ on the user's machine, in any language. This module runs in the jail, with only 
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import shutil
 import stat
 import struct
 import tempfile
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
@@ -19,12 +21,14 @@ from noria.workflows.orders import FOLDER, UNLISTED, Listed
 
 ACCESS: Final = 0x1
 MODIFY: Final = 0x2
-CLOSE: Final = 0x8 | 0x10
-"""With and without the right to write. Reads through ``mmap`` cause no other event."""
+CLOSE_WRITE: Final = 0x8
+CLOSE_READ: Final = 0x10
+"""Reads through ``mmap`` cause no event but the closing."""
 DELETE_SELF: Final = 0x400
 MOVE_SELF: Final = 0x800
 ONESHOT: Final = 0x80000000
-FILE_EVENTS: Final = ACCESS | MODIFY | CLOSE | DELETE_SELF | MOVE_SELF | ONESHOT
+READ_EVENTS: Final = ACCESS | CLOSE_READ | DELETE_SELF | MOVE_SELF | ONESHOT
+FILE_EVENTS: Final = READ_EVENTS | MODIFY | CLOSE_WRITE
 """Only a file's first event matters: a program that replaces a file may then read it."""
 EVENT: Final = "iIII"
 """The events of files have no names. A queue that has overflowed ends with a negative number."""
@@ -33,73 +37,161 @@ MARK: Final = b"noria stand-in\xfe\xff"
 """Ends each stand-in, and so outlasts a write that does not replace the content."""
 
 
-class StandIns:
-    """The stand-ins of one call, in its working folder. The folder `clocked` must keep access times."""
+class Watches:
+    """Notes the first event of each watched path."""
 
-    def __init__(self, clocked: str | None = None) -> None:
+    def __init__(self) -> None:
         self._library = ctypes.CDLL(None, use_errno=True)
-        self._events = self._checked(self._library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
-        self._watched: dict[int, str] = {}
+        # A user has only 128 such descriptors, so it is opened when it is needed.
+        self._descriptor: int | None = None
+        self._names: dict[int, str] = {}
+        self._first: dict[str, int] = {}
+
+    def add(self, name: str, events: int) -> None:
+        """Watch a path."""
+        if self._descriptor is None:
+            self._descriptor = _checked(self._library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+        number = self._library.inotify_add_watch(self._descriptor, os.fsencode(name), ctypes.c_uint32(events))
+        self._names[_checked(number)] = name
+
+    def first_events(self) -> dict[str, int]:
+        """Return the first event of each path that has had one."""
+        with suppress(BlockingIOError):
+            while self._descriptor is not None:
+                for number, mask, _, _ in struct.iter_unpack(EVENT, os.read(self._descriptor, 1 << 16)):
+                    if number < 0:
+                        raise RuntimeError("it has used more undeclared files than its machine can note")
+                    if mask & FILE_EVENTS:
+                        self._first.setdefault(self._names[number], mask)
+        return self._first
+
+    def close(self) -> None:
+        """Stop watching."""
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+
+
+class StandIns:
+    """The stand-ins of one call, in its working folder.
+
+    The folder `clocked` must keep access times. `aside` is a folder on the disk of the sent files.
+    """
+
+    def __init__(self, clocked: str | None = None, aside: str | None = None) -> None:
+        self._watches = Watches()
+        self._reads = Watches()
+        self._growing: list[str] = []
+        self._appended: dict[str, int] | None = None
         self._files: dict[str, os.stat_result] = {}
         self._links: dict[str, os.stat_result] = {}
+        self._copies: dict[str, tuple[os.stat_result, str]] = {}
+        """The status of each shared file's copy, and where the file itself waits."""
+        self._modes: dict[str, int] = {}
         self._traps: dict[str, str] = {}
         self._trap_folder = tempfile.mkdtemp(dir=clocked)
+        self._aside = aside or self._trap_folder
         self.folders: list[str] = []
 
-    def lay(self, listing: list[Listed], *, copies_shared: bool = False) -> None:
+    def lay(self, listing: list[Listed], growing: Collection[str] = ()) -> None:
         """Create each listed path that does not exist, and give all their modes.
 
-        A large sent file is read-only, since other calls share it, unless this `copies_shared` ones.
+        To append to one of the `growing` files does not count as a use.
         """
         parents = {""}
         for name, size, mode, time_ns in listing:
-            # A file that a job has left may have the name of a folder here, or the reverse.
-            with suppress(FileExistsError, NotADirectoryError):
+            try:
                 if (parent := os.path.dirname(name)) not in parents:
                     os.makedirs(parent, exist_ok=True)
                     parents.add(parent)
-                if size >= 0:
-                    try:
-                        self._lay_file(name, size, mode, time_ns)
-                    except FileExistsError:
-                        self._set_mode(name, mode, copies_shared=copies_shared)
-                elif size == UNLISTED:
-                    self._lay_trap(name)
-                else:
-                    os.makedirs(name, exist_ok=True)
-                    self.folders.append(name)
+                self._lay_path(name, size, mode, time_ns)
+            except OSError as error:
+                # A file that a job has left may have the name of a folder here, or the reverse. A read-only
+                # place outside the project is the machine's own.
+                if error.errno not in (errno.EEXIST, errno.ENOTDIR, errno.EROFS):
+                    raise
         # A folder's entries change its time, and cannot be made once it is read-only.
         for name, size, mode, time_ns in listing:
-            if size == FOLDER and os.path.isdir(name):
+            if size == FOLDER and os.path.isdir(name) and os.access(name, os.W_OK):
+                self._modes[name] = mode | 0o500
                 os.chmod(name, mode | 0o500)
                 os.utime(name, ns=(time_ns, time_ns))
+        # A search takes a trap for a link, and passes it by. But it must first list the trap's folder.
+        # Only that folder's time shows this, since the miner's own count of the disk opens every folder.
+        for folder in self._trap_holders():
+            os.utime(folder, ns=(0, os.stat(folder).st_mtime_ns))
+        self._growing = [name for name in growing if name in self._files]
+        for name in self._growing:
+            self._reads.add(name, READ_EVENTS)
 
     def entered(self) -> list[str]:
-        """Return the folders whose missing entries may have mattered."""
-        return sorted(name for name, trap in self._traps.items() if os.lstat(trap).st_atime_ns)
+        """Return the folders whose missing entries may have mattered, or of which this disk cannot tell."""
+        followed = {name for name, trap in self._traps.items() if os.lstat(trap).st_atime_ns}
+        listed = set(filter(os.path.isdir, self._trap_holders()))
+        if _notes_listings(self._aside):
+            listed = {folder for folder in listed if os.stat(folder).st_atime_ns}
+        return sorted(followed | listed)
 
     def used(self) -> list[str]:
         """Return the stand-ins whose content has mattered."""
-        first = self._first_events()
-        return sorted(name for name in self._files if self._is_used(name, first.get(name, 0)))
+        first = dict(self._watches.first_events())
+        others = self._files.keys() - self.appended().keys()
+        return sorted(name for name in others if self._is_used(name, first.get(name, 0)))
 
-    def gone(self) -> list[str]:
-        """Return the stand-ins that a step has removed."""
-        return [name for name in (*self._files, *self.folders) if not os.path.lexists(name)]
+    def appended(self) -> dict[str, int]:
+        """Return the former sizes of the growing files that have only got a new end."""
+        # It decides once, since it reads these files itself.
+        if self._appended is None:
+            unread = set(self._growing) - self._reads.first_events().keys()
+            laid = {name: self._files[name] for name in unread}
+            self._appended = {name: one.st_size for name, one in laid.items() if _has_grown(name, one)}
+        return self._appended
+
+    def altered(self) -> tuple[list[str], dict[str, int]]:
+        """Return the listed paths that a step has removed, and the modes that a step has changed."""
+        gone = []
+        modes = {}
+        for name, laid in self._modes.items():
+            try:
+                status = os.lstat(name)
+            except OSError:
+                gone.append(name)
+                continue
+            if status.st_mode & 0o777 != laid and not stat.S_ISLNK(status.st_mode):
+                modes[name] = status.st_mode & 0o777
+        return gone, modes
 
     def remove(self) -> None:
-        """Stop watching, and remove the stand-ins that no step has replaced."""
-        os.close(self._events)
-        shutil.rmtree(self._trap_folder, ignore_errors=True)
+        """Stop watching, and remove the stand-ins and copies that no step has changed."""
+        self._watches.close()
+        self._reads.close()
         for name in self.folders:
             with suppress(OSError):
                 if not os.access(name, os.W_OK):
                     os.chmod(name, os.stat(name).st_mode | 0o700)
         for name, laid in (self._files | self._links).items():
-            with suppress(OSError):
-                now = os.lstat(name)
-                if (now.st_ino, now.st_mtime_ns) == (laid.st_ino, laid.st_mtime_ns):
-                    os.unlink(name)
+            if _is_unchanged(name, laid):
+                os.unlink(name)
+        # The worker then finds the files as it has given them, and keeps them for the next call.
+        for name, (laid, shared) in self._copies.items():
+            if _is_unchanged(name, laid):
+                os.replace(shared, name)
+        shutil.rmtree(self._trap_folder, ignore_errors=True)
+
+    def _trap_holders(self) -> set[str]:
+        # The project's own folder has a trap only for one that the user cannot read either.
+        return set(map(os.path.dirname, self._traps)) - {""}
+
+    def _lay_path(self, name: str, size: int, mode: int, time_ns: int) -> None:
+        if size == UNLISTED:
+            self._lay_trap(name)
+        elif size == FOLDER:
+            os.makedirs(name, exist_ok=True)
+            self.folders.append(name)
+        else:
+            try:
+                self._lay_file(name, size, mode | 0o400, time_ns)
+            except FileExistsError:
+                self._set_mode(name, mode | 0o400)
 
     def _lay_trap(self, name: str) -> None:
         """Lead a name to a link to itself, which no program can enter, and whose time shows each attempt."""
@@ -110,52 +202,34 @@ class StandIns:
         self._links[name] = os.lstat(name)
         self._traps[name] = trap
 
-    def _set_mode(self, name: str, mode: int, *, copies_shared: bool) -> None:
+    def _set_mode(self, name: str, mode: int) -> None:
+        """Give a sent file its mode. A large one is read-only, since calls share it, and so needs a copy."""
         status = os.lstat(name)
-        if name in self._files or not stat.S_ISREG(status.st_mode) or status.st_mode & 0o777 == mode:
+        if name in self._files or not stat.S_ISREG(status.st_mode):
             return
-        if status.st_nlink > 1:
-            if not copies_shared:
-                return
-            os.replace(shutil.copy2(name, f"{name}.noria-copy"), name)
-        os.chmod(name, mode | 0o400)
+        if status.st_mode & 0o777 != mode:
+            if status.st_nlink > 1:
+                shared = f"{self._aside}/shared-{len(self._copies)}"
+                os.rename(name, shared)
+                shutil.copy2(shared, name)
+                self._copies[name] = os.lstat(name), shared
+            os.chmod(name, mode)
+        self._modes[name] = mode
 
     def _lay_file(self, name: str, size: int, mode: int, time_ns: int) -> None:
         handle = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
-            os.fchmod(handle, mode | 0o400)
+            os.fchmod(handle, mode)
             mark = _mark(size)
             os.pwrite(handle, mark, size - len(mark))
             os.utime(handle, ns=(time_ns, time_ns))
             self._files[name] = os.fstat(handle)
         finally:
             os.close(handle)
+        self._modes[name] = mode
         # An empty file needs no watch, because its stand-in has the true content.
         if size:
-            events = ctypes.c_uint32(FILE_EVENTS)
-            number = self._library.inotify_add_watch(self._events, os.fsencode(name), events)
-            self._watched[self._checked(number)] = name
-
-    def _checked(self, result: int) -> int:
-        if result < 0:
-            reason = os.strerror(ctypes.get_errno())
-            raise RuntimeError(
-                f"its machine cannot watch for undeclared inputs ({reason}): ask the owner to raise "
-                "fs.inotify.max_user_watches and fs.inotify.max_user_instances, or name large folders "
-                "that rules do not search in --noria-without"
-            )
-        return result
-
-    def _first_events(self) -> dict[str, int]:
-        first: dict[str, int] = {}
-        with suppress(BlockingIOError):
-            while data := os.read(self._events, 1 << 16):
-                for number, mask, _, _ in struct.iter_unpack(EVENT, data):
-                    if number < 0:
-                        raise RuntimeError("it has used more undeclared files than its machine can note")
-                    if mask & FILE_EVENTS:
-                        first.setdefault(self._watched[number], mask)
-        return first
+            self._watches.add(name, FILE_EVENTS)
 
     def _is_used(self, name: str, event: int) -> bool:
         laid = self._files[name]
@@ -171,6 +245,44 @@ class StandIns:
         return bool(event) or now.st_nlink > 1
 
 
+def _checked(result: int) -> int:
+    if result < 0:
+        reason = os.strerror(ctypes.get_errno())
+        raise RuntimeError(
+            f"its machine cannot watch for undeclared inputs ({reason}): ask the owner to raise "
+            "fs.inotify.max_user_watches and fs.inotify.max_user_instances, or name large folders "
+            "that rules do not search in --noria-without"
+        )
+    return result
+
+
+def _notes_listings(folder: str) -> bool:
+    """Return whether a folder's disk sets access times, which one with ``noatime`` does not."""
+    os.utime(folder, ns=(0, 0))
+    os.listdir(folder)
+    return bool(os.stat(folder).st_atime_ns)
+
+
+def _is_unchanged(name: str, laid: os.stat_result) -> bool:
+    try:
+        now = os.lstat(name)
+    except OSError:
+        return False
+    return (now.st_ino, now.st_size, now.st_mtime_ns) == (laid.st_ino, laid.st_size, laid.st_mtime_ns)
+
+
+def _has_grown(name: str, laid: os.stat_result) -> bool:
+    """Return whether a stand-in is still whole, with or without a new end."""
+    mark = _mark(laid.st_size)
+    hole = bytes(min(laid.st_size - len(mark), HEAD_BYTES))
+    try:
+        now = os.lstat(name)
+        is_alone = now.st_ino == laid.st_ino and now.st_nlink == 1
+        return is_alone and _ends_of(name, laid.st_size) == (hole, mark)
+    except OSError:
+        return False
+
+
 def _mark(size: int) -> bytes:
     """Return the end of a stand-in, which is at most its second half."""
     return MARK[max(len(MARK) - (size + 1) // 2, 0) :]
@@ -181,9 +293,16 @@ def _has_remains(name: str, size: int) -> bool:
     mark = _mark(size)
     hole = bytes(min(size - len(mark), HEAD_BYTES))
     try:
-        with open(name, "rb") as file:
-            head = file.read(len(hole))
-            file.seek(size - len(mark))
-            return (bool(hole) and head == hole) or file.read(len(mark)) == mark
+        head, end = _ends_of(name, size)
     except OSError:
         return True
+    return (bool(hole) and head == hole) or end == mark
+
+
+def _ends_of(name: str, size: int) -> tuple[bytes, bytes]:
+    """Return what a file has where a stand-in of this size has the start of its hole, and its mark."""
+    start = size - len(_mark(size))
+    with open(name, "rb") as file:
+        head = file.read(min(start, HEAD_BYTES))
+        file.seek(start)
+        return head, file.read(size - start)

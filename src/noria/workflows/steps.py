@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import inspect
+import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import FunctionType
@@ -21,7 +22,7 @@ from snakemake.utils import format as format_like_snakemake
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import normal_name, quoted_in, words_of
+from noria.workflows.inputs import normal_name, quoted_in, strings_in, words_of
 from noria.workflows.listing import STATE, is_inside
 from noria.workflows.orders import RuleStep
 from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
@@ -53,7 +54,8 @@ def plan_step(job: Any) -> PlannedStep:
     cached: dict[str, str] = {}
     arguments = _arguments(job, cached)
     repeats = range(job.benchmark_repeats or 1) if job.benchmark else [None]
-    stem = f".snakemake/scripts/job{job.jobid}"
+    # A rule with a shadow has another working folder.
+    stem = f"{Path.cwd()}/.snakemake/scripts/job{job.jobid}"
     commands = [_command(job, f"{stem}-{one or 0}", arguments | {"bench_iteration": one}) for one in repeats]
     name = shell_name(arguments["resources"].get("shell_exec") or shell.get_executable())
     scripts = {path: content for one in commands for path, content in one.scripts.items()}
@@ -64,8 +66,9 @@ def plan_step(job: Any) -> PlannedStep:
         text = f"{shell._get_process_prefix(name)} {command.text} {shell._process_suffix}".strip()
         if len(text.encode()) > MAX_ARG_LEN:
             scripts[f"{stem}-{index}.sh"] = text.encode()
-            text = f"{shlex.quote(name)} {stem}-{index}.sh"
+            text = shlex.join([name, f"{stem}-{index}.sh"])
         texts.append(text)
+    shadow = "" if job.is_norun else job.rule.shadow_depth or ""
     step = RuleStep(
         shell=name,
         commands=texts,
@@ -74,9 +77,11 @@ def plan_step(job: Any) -> PlannedStep:
         products=[*map(product_name, job.output), *logs],
         touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
         pipes=[product_name(file) for file in job.output if is_flagged(file, "pipe")],
+        shadow=shadow,
+        inputs=[os.path.normpath(file) for file in arguments["input"]] if shadow else [],
     )
     first = commands[0]
-    parameters = list(_strings(arguments["params"]))
+    parameters = list(strings_in(arguments["params"]))
     shell_text = "\n".join([shell._process_prefix or "", first.shell_text])
     code = f"{shell_text}\n{first.source}"
     words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
@@ -132,7 +137,7 @@ def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:
             return "/tmp"
         for index, root in enumerate((cache.runtime_cache_path, cache.cache_path)):
             if isinstance(value, str) and value.startswith(f"{root}/"):
-                name = f"{CACHED}/{index}{value.removeprefix(str(root))}"
+                name = f"{Path.cwd()}/{CACHED}/{index}{value.removeprefix(str(root))}"
                 cached[name] = str(value)
                 return name
         return value
@@ -186,11 +191,3 @@ def _command(job: Any, stem: str, arguments: Mapping[str, Any]) -> RuleCommand:
     recorders = {"shell": record_shell, "script": record_script, "wrapper": record_wrapper}
     FunctionType(function.__code__, function.__globals__ | recorders)(**arguments)
     return recorded[0]
-
-
-def _strings(value: object) -> Iterator[str]:
-    if isinstance(value, str | Path):
-        yield str(value)
-    elif isinstance(value, dict | list | tuple):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _strings(item)

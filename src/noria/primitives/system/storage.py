@@ -14,6 +14,7 @@ from noria.primitives.system import is_macos
 
 O_PATH: Final = 0o10000000
 """For jails: Linux's flag, which conda's Python lacks."""
+O_NOATIME: Final = 0o1000000
 MOUNTS_SECONDS: Final = 5.0
 _MOUNTS: Final = Path("/proc/self/mounts")
 _F_FULLFSYNC: Final = 51

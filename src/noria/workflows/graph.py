@@ -1,0 +1,104 @@
+"""Answers what a workflow's jobs read and write, and so which paths a call may get or leave undeclared."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Set
+from pathlib import Path
+from typing import Any
+
+from snakemake.io import is_flagged
+
+from noria.client.files.inputs.hidden import ZARR_METADATA
+from noria.client.files.inputs.snapshot import steps_of
+from noria.workflows.inputs import is_hidden, names_in, normal_name, starts_of, strings_in
+from noria.workflows.listing import folders_outside, is_inside
+from noria.workflows.sources import may_travel
+from noria.workflows.undeclared import UndeclaredFiles, is_data
+
+
+class WorkflowFiles:
+    """The files of the jobs in a `dag`. Only the scheduler's thread changes that, and may `update`."""
+
+    def __init__(self, dag: Any, undeclared: UndeclaredFiles) -> None:
+        self._dag = dag
+        self._undeclared = undeclared
+        self._configured = names_in(strings_in(dag.workflow.config))
+        self._job_count = -1
+        self._makers: dict[str, tuple[Any, bool]] = {}
+        """The job that makes each file, and whether the file is temporary."""
+        self._written_folders: set[str] = set()
+        self._result_folders: set[str] = set()
+        self._of_miners: set[str] = set()
+        self._of_local_rules: set[str] = set()
+        self.update()
+
+    def update(self) -> None:
+        """Learn what the jobs read and write. Only a checkpoint adds jobs."""
+        if len(self._dag.jobs) == self._job_count:
+            return
+        self._job_count = len(self._dag.jobs)
+        for job in self._dag.jobs:
+            products = {normal_name(file): file for file in job.products()}
+            for name, file in products.items():
+                self._makers[name] = job, is_flagged(file, "temp")
+                parents = set(map(str, Path(name).parents))
+                self._written_folders |= parents
+                self._result_folders |= parents - {"."} if is_inside(name) else set()
+            own = self._of_local_rules if job.is_local else self._of_miners
+            own.update(products, map(normal_name, job.input))
+        outside = folders_outside(self._makers)
+        self._result_folders.update(map(os.path.abspath, outside))
+
+    def is_made(self, name: str) -> bool:
+        """Return whether a job makes a path, or a folder above it."""
+        return any(str(path) in self._makers for path in (name, *Path(name).parents))
+
+    def is_written(self, name: str) -> bool:
+        """Return whether any rule can write a path, even if this run does not ask for it."""
+        return name in self._makers or any(rule.is_producer(name) for rule in self._dag.workflow.rules)
+
+    def is_made_folder(self, name: str) -> bool:
+        """Return whether a path is a job's product and a folder."""
+        return name in self._makers and os.path.isdir(name)  # noqa: PTH112 - it never raises
+
+    def is_steady(self, name: str) -> bool:
+        """Return whether a path is up to date, and no job of this run will change or remove it."""
+        if name in self._written_folders or self._undeclared.holds(name):
+            return False
+        if Path(name).is_dir() and self._undeclared.outdated({name}):
+            return False
+        for path in (name, *map(str, Path(name).parents)):
+            job, is_temporary = self._makers.get(path, (None, False))
+            if is_temporary or (job and self._dag.needrun(job) and not self._dag.finished(job)):
+                return False
+        return True
+
+    def is_offered(self, name: str, words: Set[str], tracked: Set[str]) -> bool:
+        """Return whether a job whose code has these `words` gets a file once it has missed that.
+
+        That holds for what miners get or make anyway, for the `tracked` files, which Snakemake's other
+        executors send to every job, and for files whose name or folder the code or the configuration has.
+        """
+        steps = steps_of(name)
+        parts = name.split("/")
+        ends = ("/".join(parts[index:]) for index in range(len(parts)))
+        spellings = {start for end in ends for start in starts_of(end)}
+        is_named = not (spellings.isdisjoint(words) and spellings.isdisjoint(self._configured))
+        # A rule may be local because its files must stay here.
+        is_named &= self._of_local_rules.isdisjoint(steps)
+        is_known = self._undeclared.has_returned(name) or not self._of_miners.isdisjoint(steps)
+        is_visible = not is_hidden(name) or parts[-1] in ZARR_METADATA
+        is_offered = name in tracked or (is_visible and (is_known or is_named))
+        return is_offered and self.is_steady(name) and may_travel(name)
+
+    def may_write(self, name: str, words: Set[str]) -> bool:
+        """Return whether a job whose code has these `words` may leave a path without declaring it."""
+        relative = os.path.relpath(name)
+        # A product may be a link that a miner has chosen.
+        links = filter(os.path.islink, {*steps_of(name), *steps_of(relative)})
+        if self.is_made(name) or self.is_made(relative) or any(map(self.is_written, links)):
+            return False
+        starts = starts_of(name)
+        places = self._result_folders, words, self._configured
+        return is_data(relative) and not all(map(starts.isdisjoint, places))

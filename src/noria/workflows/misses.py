@@ -1,0 +1,73 @@
+"""Learns from a job's error which files and folders it has missed, so that its repeat gets them.
+
+The error comes from a miner, so it only chooses among the files that the user's workflow offers anyway.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from pathlib import PurePosixPath
+from typing import Any, Final
+
+import msgspec
+
+from noria.workflows.orders import FOLDER, UNLISTED, Listed, Missed
+
+REPEATS_MAX: Final = 10
+"""A program often ends at the first file that it misses, so each further folder can cost a repeat."""
+NEIGHBOURS_MAX: Final = 256
+NEIGHBOUR_BYTES_MAX: Final = 16 << 20
+"""A job that reads one file of a folder often reads the next. So few cost less than a further repeat."""
+
+
+def missed_by(error: BaseException) -> Missed:
+    """Return what a failed job says that it has lacked."""
+    try:
+        return msgspec.convert(vars(error), Missed)
+    except msgspec.ValidationError:
+        return Missed(files=[], folders=[], programs=[])
+
+
+class MissedPaths:
+    """The files that jobs get beside those that they name, and the folders that they see whole."""
+
+    def __init__(self) -> None:
+        self._of_job: dict[Any, set[str]] = {}
+        self._first_of_rule: dict[str, set[str]] = {}
+        self._repeats = Counter[Any]()
+
+    def of(self, job: Any) -> set[str]:
+        """Return a job's paths. It also gets those of the first job of its rule, but not of all others."""
+        return self._of_job.get(job.jobid, set()) | self._first_of_rule.get(job.name, set())
+
+    def learn(
+        self, job: Any, missed: Missed, listing: list[Listed], is_offered: Callable[[str], bool]
+    ) -> bool:
+        """Note what a job with this `listing` has missed. Return whether a repeat would get all that."""
+        sizes = {name: size for name, size, _, _ in listing}
+        files = set(missed["files"])
+        folders = set(missed["folders"])
+        if not (files or folders) or self._repeats[job.jobid] >= REPEATS_MAX:
+            return False
+        if not all(sizes.get(name) in (FOLDER, UNLISTED) for name in folders):
+            return False
+        if not all(sizes.get(name, 0) > 0 and is_offered(name) for name in files):
+            return False
+        self._repeats[job.jobid] += 1
+        own = self._of_job.setdefault(job.jobid, set())
+        own |= files | folders | set(_neighbours(files, sizes, is_offered))
+        self._first_of_rule.setdefault(job.name, own)
+        return True
+
+
+def _neighbours(files: set[str], sizes: dict[str, int], is_offered: Callable[[str], bool]) -> Iterable[str]:
+    """Yield the smallest offered files in the folders of some `files`."""
+    parents = {PurePosixPath(name).parent for name in files}
+    near = (name for name, size in sizes.items() if size > 0 and PurePosixPath(name).parent in parents)
+    room = NEIGHBOUR_BYTES_MAX
+    for count, name in enumerate(filter(is_offered, sorted(near, key=sizes.__getitem__))):
+        room -= sizes[name]
+        if room < 0 or count == NEIGHBOURS_MAX:
+            return
+        yield name
