@@ -103,7 +103,7 @@ DIFFERING = """
         output: "guesses"
         shell: "cp notes.txt {output}; exit 4"
     rule writes_outside:
-        output: "../elsewhere"
+        output: "../.git/config"
         shell: "touch {output}"
     rule contained:
         output: "contained"
@@ -140,7 +140,7 @@ REASONS = {
     "lacks_program": "it starts 'no-such-tool', which its machine lacks",
     "copies": "it uses 'store/.meta/index', which",
     "guesses": "its command exited with status 4",
-    "writes_outside": "it writes '../elsewhere'",
+    "writes_outside": "outputs names '../.git/config', which belongs to a repository",
     "contained": "it names a container",
     "modules": "it names envmodules",
     "introspects": "its run: block uses a value that cannot leave",

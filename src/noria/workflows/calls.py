@@ -33,7 +33,7 @@ from noria.workflows.orders import JobOrder, Missed
 from noria.workflows.reruns import environment_hash
 from noria.workflows.software import collation, environment_file, home_settings
 from noria.workflows.sources import ProjectSources
-from noria.workflows.steps import output_name, plan_step, product_name
+from noria.workflows.steps import output_name, plan_step
 from noria.workflows.undeclared import UndeclaredFiles
 from noria.workflows.variables import refuse_read, refuse_set
 
@@ -163,7 +163,7 @@ class CallPlanner:
             has_conda=environment is not None,
         )
         moved = {name for name in sent if name.partition("/")[0] in RESERVED}
-        logs = [product_name(file) for one in members for file in one.log]
+        logs = [normal_name(file) for one in members for file in one.log]
         options = limits | {
             "conda": environment,
             "files": [self._entry(name) for name in sorted(sent - moved)],
@@ -210,7 +210,7 @@ class CallPlanner:
 
     def _entry(self, name: str) -> str:
         """Return a path's entry in ``files=``. Only what a rule makes or names takes hidden files."""
-        is_whole = is_inside(name) and (is_hidden(name) or self.files.is_made_folder(name))
+        is_whole = (is_inside(name) and is_hidden(name)) or self.files.is_made_folder(name)
         # A miner may have made a link, and must not gain its target's hidden files by that.
         is_whole &= not (self.files.is_made(name) and Path(name).is_symlink())
         # The dot keeps a name such as ``~a`` or ``hf://a`` literal.

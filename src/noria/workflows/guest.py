@@ -95,6 +95,8 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
             _prepare(step)
         os.makedirs(order["carrier"])
         Path(NOT_FOUND).write_bytes(b"")
+        # The jail itself leads a product such as /tmp/a.csv to its place.
+        led = set(filter(os.path.islink, products))
         links.lay_links()
         sent = versions(order["mount"])
         links.lay_detours()
@@ -106,7 +108,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         measures = _run_watched(order, stand_ins, links)
         removed, remoded = stand_ins.altered()
         gone = links.names_of(removed) + [name for name in sent if not os.path.lexists(name)]
-        made = statuses(products)
+        made = statuses(name for name in products if name not in led)
         if shown := links.shown_in(name for name, one in made.items() if stat.S_ISREG(one.st_mode)):
             raise RuntimeError(DETOURED.format(names=some(shown)))
         new_links = {name: links.text_of(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
@@ -253,7 +255,7 @@ def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure
     for name in (name for step in layer for name in step["touched"]):
         if name.endswith("/"):
             os.makedirs(name, exist_ok=True)
-        elif not os.path.lexists(name):
+        elif not os.path.exists(name):
             Path(name).touch()
     return measures
 

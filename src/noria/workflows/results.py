@@ -13,12 +13,13 @@ from snakemake.io import is_flagged
 
 from noria.client.errors import MemoryLimitReached, OutOfFuel
 from noria.client.files.inputs.snapshot import steps_of
+from noria.client.files.outside import name_from
 from noria.market.requester.errors import BudgetSpent, NotFunded
+from noria.work.carried.lookup_guest import sent_name
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import normal_name
 from noria.workflows.listing import is_inside
 from noria.workflows.orders import Measure
-from noria.workflows.steps import product_name
 
 LOG_LINES: Final = 20
 LOG_BYTES: Final = 4096
@@ -48,7 +49,7 @@ def restore_details(
     jobs: Sequence[Any], sent: Set[str], links: Mapping[str, str], modes: Mapping[str, int]
 ) -> None:
     """Give the returned products the link texts and modes that a miner reports, or raise `RuleRefused`."""
-    products = {product_name(file) for job in jobs for file in (*job.output, *job.log)}
+    products = {normal_name(file) for job in jobs for file in (*job.output, *job.log)}
     for name, text in links.items():
         if _is_returned(name, products):
             _restore_link(Path(name), text, sent)
@@ -111,9 +112,9 @@ def write_benchmark(job: Any, measures: Sequence[Measure]) -> None:
 def place_logs(jobs: Sequence[Any], kept: Path) -> list[str]:
     """Move a failed call's logs from the `kept` folder to their paths, and return their ends."""
     ends = []
-    for name in dict.fromkeys(product_name(file) for job in jobs for file in job.log):
-        if (kept / name).is_file():
-            shutil.move(kept / name, name)
+    for name in dict.fromkeys(normal_name(file) for job in jobs for file in job.log):
+        if (copy := kept / sent_name(name_from(Path.cwd(), name))).is_file():
+            shutil.move(copy, name)
             if lines := _last_lines(Path(name)):
                 ends.append("\n| ".join([f"The end of {name}:", *lines]))
     shutil.rmtree(kept, ignore_errors=True)

@@ -23,7 +23,7 @@ from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import normal_name, quoted_in, strings_in, words_of
-from noria.workflows.listing import STATE, is_inside
+from noria.workflows.listing import STATE
 from noria.workflows.orders import RuleStep
 from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
 
@@ -60,7 +60,7 @@ def plan_step(job: Any) -> PlannedStep:
     name = shell_name(arguments["resources"].get("shell_exec") or shell.get_executable())
     scripts = {path: content for one in commands for path, content in one.scripts.items()}
     scripts |= {name: Path(path).read_bytes() for name, path in cached.items()}
-    logs = list(map(product_name, job.log))
+    logs = list(map(normal_name, job.log))
     texts = []
     for index, command in enumerate(commands):
         text = f"{shell._get_process_prefix(name)} {command.text} {shell._process_suffix}".strip()
@@ -74,9 +74,9 @@ def plan_step(job: Any) -> PlannedStep:
         commands=texts,
         scripts=scripts,
         env=_variables(job.threads, arguments["resources"].get("tmpdir") or "/tmp"),
-        products=[*map(product_name, job.output), *logs],
+        products=[*map(normal_name, job.output), *logs],
         touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
-        pipes=[product_name(file) for file in job.output if is_flagged(file, "pipe")],
+        pipes=[normal_name(file) for file in job.output if is_flagged(file, "pipe")],
         shadow=shadow,
         inputs=[os.path.normpath(file) for file in arguments["input"]] if shadow else [],
     )
@@ -90,17 +90,7 @@ def plan_step(job: Any) -> PlannedStep:
 
 def output_name(file: Any) -> str:
     """Return an output's entry in ``outputs=``, where a folder ends with a slash."""
-    return product_name(file) + "/" * bool(file.is_directory)
-
-
-def product_name(path: object) -> str:
-    """Return the name under which an output or a log returns, or raise `RuleRefused`."""
-    name = normal_name(path)
-    if not is_inside(name):
-        raise RuleRefused(
-            f"it writes {name!r}, but only files below the working folder return: write it there, or {LOCAL}"
-        )
-    return name
+    return normal_name(file) + "/" * bool(file.is_directory)
 
 
 def _refuse_unsupported(job: Any) -> None:

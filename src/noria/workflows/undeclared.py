@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from noria.client.files import output
 from noria.client.files.declared import DeclaredOutputs
-from noria.client.files.outside import script_name
+from noria.client.files.outside import OutsideNames, script_name
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import InvalidOption
 from noria.workflows.inputs import CODE_SUFFIXES, is_hidden, normal_name
@@ -221,7 +221,8 @@ def is_data(name: str) -> bool:
 
 def _checked_place(name: str) -> Path:
     """Return the real path of a file, or raise `InvalidOption` as for a declared output."""
-    [path] = DeclaredOutputs([name], Path.cwd()).locate().values()
+    outside = OutsideNames(Path.cwd(), is_native=True, mirror=True)
+    [path] = DeclaredOutputs([name], outside).locate().values()
     return path
 
 

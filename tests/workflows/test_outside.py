@@ -1,0 +1,47 @@
+"""A workflow whose data and results lie outside its working folder."""
+
+import shutil
+
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
+
+OUTSIDE = """
+    FAR = config["far"]
+    rule joins:
+        input: "../results/store", FAR + "/counts.txt", "../results/link"
+        output: FAR + "/joined.txt", touch("../results/done")
+        shell: "(ls -A {input[0]}; cat {input[1]} {input[2]} {input[1]}.side) > {output[0]}"
+    rule counts:
+        input: "../data/a.csv"
+        output: temp(FAR + "/counts.txt")
+        log: "../logs/counts.log"
+        shell: "ls $(dirname {input}) > {output}; echo side > {output}.side; echo counted > {log}"
+    rule stores:
+        input: "../data/a.csv"
+        output: directory("../results/store"), "../results/link"
+        shell:
+            "mkdir {output[0]}; echo 1 > {output[0]}/.zarray; ln -s {input} {output[1]};"
+            "f={input}; cat ${{f%.csv}}.meta > $(dirname {output[0]})/notes.txt"
+    rule fails:
+        output: "../results/fails"
+        log: FAR + "/fails.log"
+        shell: "echo the reason > {log}; false"
+"""
+FILES = {"../data/a.csv": "a\n", "../data/a.meta": "meta\n", "../data/b.csv": "b\n"}
+
+
+def test_outside_files_are_as_in_a_local_run(tmp_path):
+    require_jail()
+    top = tmp_path / "top"
+    trees = []
+    for words in ["--cores", "1"], IN_JAIL:
+        folder = project_with(top / "study", OUTSIDE, FILES)
+        done = snakemake(folder, "joins", "fails", *words, "--keep-going", "--config", f"far={top}/disk/run")
+        assert (top / "disk/run/joined.txt").exists(), done.stdout
+        for own in "cache", "state", "project":
+            shutil.rmtree(top / "study" / own, ignore_errors=True)
+        trees.append(tree_of(top))
+        shutil.rmtree(top)
+    assert trees[1] == trees[0]
+    assert "| the reason" in done.stdout
+    assert "without declaring" not in done.stdout
