@@ -10,7 +10,7 @@ OUTSIDE = """
     rule joins:
         input: "../results/store", FAR + "/counts.txt", "../results/link"
         output: FAR + "/joined.txt", touch("../results/done")
-        shell: "(ls -A {input[0]}; cat {input[1]} {input[2]} {input[1]}.side) > {output[0]}"
+        shell: "(ls -A {input[0]}; cat {input[1]} {input[2]} {input[1]}.side; ls ../tables/) > {output[0]}"
     rule counts:
         input: "../data/a.csv"
         output: temp(FAR + "/counts.txt")
@@ -27,7 +27,7 @@ OUTSIDE = """
         log: FAR + "/fails.log"
         shell: "echo the reason > {log}; false"
 """
-FILES = {"../data/a.csv": "a\n", "../data/a.meta": "meta\n", "../data/b.csv": "b\n"}
+FILES = {"../data/a.csv": "a\n", "../data/a.meta": "meta\n", "../data/b.csv": "b\n", "../tables/t": ""}
 
 
 def test_outside_files_are_as_in_a_local_run(tmp_path):

@@ -81,7 +81,7 @@ DIFFERING = """
         shell: "test -e lock || exit 5; touch {output}"
     rule outside:
         output: "outside"
-        shell: "(ls ../far/*.txt || true) | wc -l > {output}"
+        shell: "(ls ../far/*/*.txt || true) | wc -l > {output}"
     rule variable:
         output: "variable"
         shell: "echo ${{RULE_WORD:-none}} > {output}"
@@ -133,7 +133,7 @@ REASONS = {
     "needs_edit": "an earlier job has changed its input 'edited.txt'",
     "needs_table": "an earlier job has changed its input 'tables/a'",
     "needs_lock": "its command exited with status 5",
-    "outside": "it names '../far/a.txt', which its machine lacks",
+    "outside": "it names '../far/secrets/a.txt', which its machine lacks",
     "variable": "it reads the variable RULE_WORD",
     "variable_in_block": "it reads the variable RULE_WORD",
     "variable_in_script": "it reads the variable RULE_WORD",
@@ -155,7 +155,7 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
         "edited.txt": "",
         "secret.txt": "content\n",
         ".private/keys/key": "key\n",
-        "../far/a.txt": "far\n",
+        "../far/secrets/a.txt": "far\n",
     }
     files |= {
         "tools/word.awk": 'BEGIN {print ENVIRON["RULE_WORD"]}',

@@ -71,7 +71,7 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
     assert done.returncode == 0, done.stdout
     assert [(folder / name).read_text() for name in ("made", "plain")] == ["tool 1.0\n", ""]
     assert (folder / "module.log").read_text().endswith("/tool\n")
-    assert done.stdout.count(f"with the conda packages of {prefix}") == 1
+    assert done.stdout.count(f"with the packages of {prefix}") == 1
 
 
 def test_one_file_serves_all_rules_and_its_lock_is_named(tmp_path):

@@ -122,9 +122,9 @@ class CallPlanner:
         inputs |= {
             normal_name(file) for file in outputs if is_flagged(file, "update") and Path(file).exists()
         }
-        words = [word for each in planned.values() for word in each.words]
+        texts = [word for each in planned.values() for word in each.words]
         sources = [name for each in planned.values() for name in each.sources]
-        named = named_paths(words, sources, inputs, self.files.is_made)
+        named = named_paths(texts, sources, inputs, self.files.is_made)
         for each in planned.values():
             known = {*self._declared, *each.step["env"]}
             refuse_set(self._snakefiles, known)
@@ -134,7 +134,8 @@ class CallPlanner:
         named.listed |= set(filter(os.path.isdir, missed))
         is_steady = self.files.is_steady
         sent = inputs | sendable(named, lambda name: name not in products and is_steady(name))
-        sent |= set(filter(is_steady, filter(os.path.isfile, missed - products)))
+        wanted = (name for name in missed - products if name in named.outside or Path(name).is_file())
+        sent |= set(filter(is_steady, wanted))
         listing = self._listing(named, sent, products)
         declared = self._behind_links(listing, inputs)
         if edited := self._undeclared.outdated(inputs | declared | self._shared):
@@ -144,6 +145,8 @@ class CallPlanner:
             )
         guessed = set(filter(is_steady, self._behind_links(listing, sent - inputs))) - declared
         sent = declared | guessed
+        # What lies beside an outside file has a stand-in, and is sent if the job then misses it.
+        expected = named.outside - cached - {name for name, _, _, _ in listing.rows}
         # This comes last, because a link that a miner has reported must not choose a file to send.
         growing = self._undeclared.amend(listing, products)
         sent |= self._sources_beside(sent)
@@ -158,7 +161,7 @@ class CallPlanner:
             carrier=carrier,
             settings=self._settings,
             umask=self._umask,
-            expected=sorted(named.outside - cached),
+            expected=sorted(expected),
             collation=self._collation,
             has_conda=environment is not None,
         )
@@ -172,13 +175,14 @@ class CallPlanner:
         }
         # An index, or another file of the same name, usually lies beside a declared one.
         stems = {os.path.splitext(name)[0] for name in inputs | products}  # noqa: PTH122 - it never raises
+        words = named.words | named.outside | stems
         arrivals = [(name, Path(name)) for name in sorted(moved)]
-        return JobCall(options, order, arrivals, guessed, sent | self._shared, named.words | stems, turn)
+        return JobCall(options, order, arrivals, guessed, sent | self._shared, words, turn)
 
     def learn(self, job: Any, call: JobCall, missed: Missed) -> bool:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
         is_offered = partial(self.files.is_offered, words=call.words, tracked=self.sources.tracked or set())
-        return self._missed.learn(job, missed, call.order["listing"], is_offered)
+        return self._missed.learn(job, missed, call.order, is_offered)
 
     def _sources_beside(self, sent: set[str]) -> set[str]:
         """Return the project's sources that a job does not get anyway."""
@@ -190,7 +194,8 @@ class CallPlanner:
         """Return what a job sees of the project, or raise `RuleRefused` if that is too much."""
         whole = _with_real_names(sent | self._shared | named.listed)
         own = _with_real_names(products)
-        outside = folders_outside(sent | products)
+        ways = {step for name in sent | products for step in steps_of(name)}
+        outside = folders_outside([*sent, *products, *(f"{name}/entry" for name in named.outside & ways)])
         listing = list_project(whole | own | named.files, own, whole, self._without, outside)
         if listing.overflows:
             raise RuleRefused(

@@ -62,8 +62,8 @@ SLOW: Final = (
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 SOURCES: Final = "every job gets the project's small source files: {names}"
 ACTIVATED: Final = (
-    "a machine lacks your {names}, so rules that miss it run again with the conda packages of {prefix}, "
-    "but without those from pip. Pass --noria-conda {prefix} to give them to all rules from the start"
+    "a machine lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
+    "--noria-conda {prefix} to give them to all rules from the start"
 )
 NOT_RETURNED: Final = (
     "{rule} has changed {names} without declaring that, and this change does not return: add the path to the "

@@ -11,6 +11,7 @@ from snakemake.io import is_flagged
 
 from noria.client.files.inputs.hidden import ZARR_METADATA
 from noria.client.files.inputs.snapshot import steps_of
+from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.inputs import is_hidden, names_in, normal_name, starts_of, strings_in
 from noria.workflows.listing import folders_outside, is_inside
 from noria.workflows.sources import may_travel
@@ -90,7 +91,8 @@ class WorkflowFiles:
         is_known = self._undeclared.has_returned(name) or not self._of_miners.isdisjoint(steps)
         is_visible = not is_hidden(name) or parts[-1] in ZARR_METADATA
         is_offered = name in tracked or (is_visible and (is_known or is_named))
-        return is_offered and self.is_steady(name) and may_travel(name)
+        is_taken = TAKEN.match(name) or TAKEN_IN_JAIL.match(name)
+        return is_offered and not is_taken and self.is_steady(name) and may_travel(name)
 
     def may_write(self, name: str, words: Set[str]) -> bool:
         """Return whether a job whose code has these `words` may leave a path without declaring it."""

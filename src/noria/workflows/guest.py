@@ -146,7 +146,6 @@ def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> l
 
 
 def _miss(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> RuntimeError | None:
-    """Return the error of a job that has lacked something, with the attributes of `Missed`."""
     missed: Missed = {
         "files": links.names_of(stand_ins.used()),
         "folders": links.names_of(stand_ins.entered()),
@@ -158,12 +157,15 @@ def _miss(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> RuntimeE
         ENTERED: missed["folders"],
         LACKED: missed["programs"],
     }
-    for text, names in reasons.items():
-        if names:
-            error = RuntimeError(text.format(names=some(names)))
-            vars(error).update(missed)
-            return error
-    return None
+    texts = [text.format(names=some(names)) for text, names in reasons.items() if names]
+    return _lack(texts[0], missed) if texts else None
+
+
+def _lack(reason: str, missed: Missed) -> RuntimeError:
+    """Return an error from whose attributes the client learns what a repeat needs."""
+    error = RuntimeError(reason)
+    vars(error).update(missed)
+    return error
 
 
 def some(names: list[str]) -> str:
@@ -180,7 +182,7 @@ def _put_back(name: str, path: Path) -> None:
 
 def _check_machine(order: JobOrder) -> None:
     if absent := [name for name in order["expected"] if not os.access(name, os.F_OK)]:
-        raise RuntimeError(ABSENT.format(names=some(absent)))
+        raise _lack(ABSENT.format(names=some(absent)), {"files": absent, "folders": [], "programs": []})
     if collation := order["collation"]:
         before = locale.setlocale(locale.LC_COLLATE)
         try:

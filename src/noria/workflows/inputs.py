@@ -6,6 +6,7 @@ A wrong guess costs an upload or a failure that names the missing file, but neve
 from __future__ import annotations
 
 import glob
+import json
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -32,6 +33,8 @@ INDEX_SUFFIXES: Final = (
     ".prj",
 )
 CODE_SUFFIXES: Final = (".py", ".R", ".r", ".Rmd", ".sh", ".jl", ".pl", ".pm", ".awk", ".rs")
+DOCUMENT_SUFFIXES: Final = (".ipynb", ".qmd", ".rmd")
+"""These hold code too, but no script imports them."""
 WORD: Final = re.compile(r"""[^\s"'`=,;:|&<>(){}\x00]+""")
 QUOTED: Final = re.compile(r""""([^"\n\x00]+)"|'([^'\n\x00]+)'""")
 PATTERN: Final = re.compile(r"(?=.*[*?])(?=.*[./])(?=.*\w)")
@@ -39,6 +42,8 @@ PATTERN: Final = re.compile(r"(?=.*[*?])(?=.*[./])(?=.*\w)")
 SEPARATOR: Final = re.compile(r"[/._-]")
 MATCHES_MAX: Final = 1000
 CODE_BYTES_MAX: Final = 1 << 20
+NOTEBOOK_BYTES_MAX: Final = 64 << 20
+"""A notebook also stores its figures."""
 PATH_LENGTH_MAX: Final = 1024
 
 
@@ -125,7 +130,8 @@ def named_paths(
         stems = {name, str(Path(name).with_suffix(""))} if Path(name).name not in ("", "..") else ()
         indexes = (stem + suffix for stem in stems for suffix in INDEX_SUFFIXES)
         named.files.update(filter(os.path.isfile, indexes))
-    code = {*map(normal_name, scripts), *(name for name in named.files if name.endswith(CODE_SUFFIXES))}
+    started = (name for name in named.files if name.endswith(CODE_SUFFIXES + DOCUMENT_SUFFIXES))
+    code = {*map(normal_name, scripts), *started}
     named.code.update(filterfalse(is_made, code))
     named.files |= code
     for name in named.code:
@@ -140,9 +146,19 @@ def named_paths(
 
 
 def read_code(path: Path) -> str:
-    """Return the start of a source file; nothing if it cannot be read."""
+    """Return the start of a source file, or of a notebook's code; nothing if it cannot be read."""
     with suppress(OSError), path.open(errors="replace") as file:
+        if path.suffix == ".ipynb":
+            return cells_of(file.read(NOTEBOOK_BYTES_MAX))
         return file.read(CODE_BYTES_MAX)
+    return ""
+
+
+def cells_of(notebook: str) -> str:
+    """Return the start of a Jupyter notebook's code; nothing if it is malformed."""
+    with suppress(ValueError, LookupError, TypeError, RecursionError):
+        cells = (cell for cell in json.loads(notebook)["cells"] if cell["cell_type"] == "code")
+        return "\n".join("".join(cell["source"]) for cell in cells)[:CODE_BYTES_MAX]
     return ""
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from noria.workflows.orders import FOLDER, UNLISTED, Listed, Missed
+from noria.workflows.orders import FOLDER, UNLISTED, JobOrder, Missed
 
 REPEATS_MAX: Final = 10
 """A program often ends at the first file that it misses, so each further folder can cost a repeat."""
@@ -30,7 +30,7 @@ def missed_by(error: BaseException) -> Missed:
 
 
 class MissedPaths:
-    """The files that jobs get beside those that they name, and the folders that they see whole."""
+    """The paths that jobs have missed. They get these, or for a listed folder all names in it."""
 
     def __init__(self) -> None:
         self._of_job: dict[Any, set[str]] = {}
@@ -41,18 +41,17 @@ class MissedPaths:
         """Return a job's paths. It also gets those of the first job of its rule, but not of all others."""
         return self._of_job.get(job.jobid, set()) | self._first_of_rule.get(job.name, set())
 
-    def learn(
-        self, job: Any, missed: Missed, listing: list[Listed], is_offered: Callable[[str], bool]
-    ) -> bool:
-        """Note what a job with this `listing` has missed. Return whether a repeat would get all that."""
-        sizes = {name: size for name, size, _, _ in listing}
+    def learn(self, job: Any, missed: Missed, order: JobOrder, is_offered: Callable[[str], bool]) -> bool:
+        """Note what a job with this `order` has missed. Return whether a repeat would get all that."""
+        sizes = {name: size for name, size, _, _ in order["listing"]}
         files = set(missed["files"])
         folders = set(missed["folders"])
         if not (files or folders) or self._repeats[job.jobid] >= REPEATS_MAX:
             return False
         if not all(sizes.get(name) in (FOLDER, UNLISTED) for name in folders):
             return False
-        if not all(sizes.get(name, 0) > 0 and is_offered(name) for name in files):
+        is_known = all(sizes.get(name, 0) > 0 or name in order["expected"] for name in files)
+        if not is_known or not all(map(is_offered, files)):
             return False
         self._repeats[job.jobid] += 1
         own = self._of_job.setdefault(job.jobid, set())
@@ -63,7 +62,7 @@ class MissedPaths:
 
 def _neighbours(files: set[str], sizes: dict[str, int], is_offered: Callable[[str], bool]) -> Iterable[str]:
     """Yield the smallest offered files in the folders of some `files`."""
-    parents = {PurePosixPath(name).parent for name in files}
+    parents = {PurePosixPath(name).parent for name in files if name in sizes}
     near = (name for name, size in sizes.items() if size > 0 and PurePosixPath(name).parent in parents)
     room = NEIGHBOUR_BYTES_MAX
     for count, name in enumerate(filter(is_offered, sorted(near, key=sizes.__getitem__))):

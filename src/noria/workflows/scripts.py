@@ -1,4 +1,4 @@
-"""Turns ``script:``, ``wrapper:`` and ``run:`` into files and commands, without a second Snakemake.
+"""Turns scripts, notebooks, wrappers and ``run:`` blocks into commands, without a second Snakemake.
 
 That would read the Snakefile again among other files, and could come to other parameters.
 """
@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import cloudpickle
 from cloudpickle.cloudpickle import _dynamic_class_reduce
+from snakemake import notebook
 from snakemake import script as languages
 from snakemake.shell import shell
 from snakemake.sourcecache import SourceCache
@@ -29,6 +30,7 @@ from snakemake.workflow import Workflow
 from noria.native.client.image.origins import namespace
 from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
+from noria.workflows.inputs import cells_of
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,
@@ -39,10 +41,21 @@ LANGUAGES: Final = {
     "bash": languages.BashScript,
     "xonsh": languages.XonshScript,
     "hy": languages.HyScript,
+    "jupyter_python": notebook.PythonJupyterNotebook,
+    "jupyter_r": notebook.RJupyterNotebook,
 }
 SEARCH_PATHS: Final = re.compile(r"sys\.path\.extend\(\[.*?\]\);(?=import pickle;)")
 PACKAGE_FOLDERS: Final = f"__import__('os').environ['{SEARCH_VARIABLE}'].split(':')"
 FORMAT_FIELD: Final = re.compile(r"\{(\w+)")
+NOTEBOOK: Final = """\
+export IPYTHONDIR="$(mktemp -d)"
+if command -v papermill > /dev/null; then
+    papermill --log-level ERROR {file} {executed}
+else
+    jupyter-nbconvert --log-level ERROR --execute --output {executed} --to notebook \\
+        --ExecutePreprocessor.timeout=-1 {file}
+fi
+"""
 RUNNER: Final = f"""\
 import pickle, sys
 sys.path.extend({PACKAGE_FOLDERS})
@@ -85,7 +98,7 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     script = LANGUAGES[language](**{name: known[name] for name in names})
     paths = (file.get_path_or_uri(secret_free=True),) if is_local else ()
     preamble = script.get_preamble()
-    if isinstance(script, languages.PythonScript):
+    if isinstance(script, languages.PythonScript | notebook.PythonJupyterNotebook):
         folders = [*(str(Path(one).absolute().parent) for one in paths), *_own_folders([Path.cwd()])]
         extension = f"sys.path.extend({PACKAGE_FOLDERS} + {folders!r});"
         preamble = SEARCH_PATHS.sub(lambda _: extension, preamble, count=1)
@@ -93,6 +106,7 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     script.write_script(preamble, content)
     name = f"{stem}.{file.get_filename()}"
     text = _start_of(script, language, name)
+    source = cells_of(source) if isinstance(script, notebook.JupyterNotebook) else source
     return RuleCommand(text, {name: content.getvalue()}, source, source * (language == "bash"), paths)
 
 
@@ -100,10 +114,19 @@ def _start_of(script: Any, language: str, name: str) -> str:
     """Return the command with which Snakemake would start a script's file."""
     if language == "python":
         return f'"${PYTHON_VARIABLE}" {shlex.quote(name)}'
+    if isinstance(script, notebook.JupyterNotebook):
+        return _notebook_start(name, script.log.get("notebook"))
     texts = []
     script._execute_cmd = lambda text, **fields: texts.append(format_like_snakemake(text, **fields))
     script.execute_script(name)
     return str(texts[0])
+
+
+def _notebook_start(name: str, log: str | None) -> str:
+    """Return the commands of `JupyterNotebook.execute_script`, which chooses by the job's programs."""
+    file = shlex.quote(name)
+    executed = shlex.quote(str(Path(log or name).absolute()))
+    return NOTEBOOK.format(file=file, executed=executed)
 
 
 def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any]) -> RuleCommand:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import csv
 import locale
 import os
 import re
+import shutil
+import sysconfig
 from collections.abc import Collection
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,9 +24,11 @@ from noria.native.client.dependencies.installed import providers
 from noria.workflows.activated import lasting_copy, pin_file_of
 from noria.workflows.errors import RuleRefused
 from noria.workflows.imports import imported_names
-from noria.workflows.inputs import normal_name, read_code, words_of
+from noria.workflows.inputs import DOCUMENT_SUFFIXES, normal_name, read_code, strings_in, words_of
 
 MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+(\w+)")
+JUPYTER: Final = ("ipykernel", "nbconvert", "papermill")
+"""Those of these that are installed run a notebook."""
 YAML_SUFFIXES: Final = [".yaml", ".yml"]
 PIN_SUFFIX: Final = ".linux-64.pin.txt"
 SETTINGS: Final = (
@@ -96,25 +102,45 @@ def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
 
 
 def imported_packages(workflow: Any) -> list[str]:
-    """Return the installed modules that the workflow's Python scripts and ``run:`` blocks may import."""
+    """Return the installed modules that the workflow's rules may import, or whose programs they may start."""
     names: set[str] = set()
     sources: list[Path] = []
+    texts: list[str] = []
     for rule in workflow.rules:
         if workflow.is_local(rule):
             continue
+        has_conda = uses_conda(workflow) and rule.conda_env
         if rule.shellcmd:
-            if not workflow.executor_settings.conda and not (uses_conda(workflow) and rule.conda_env):
+            if not workflow.executor_settings.conda and not has_conda:
                 names.update(MAIN_MODULE.findall(rule.shellcmd))
                 sources += _started_scripts(rule, workflow.dag)
-        elif rule.wrapper or str(rule.script).endswith(".py"):
+                texts += [rule.shellcmd, *strings_in(list(rule.params))]
+        elif rule.wrapper or rule.notebook or str(rule.script).endswith(".py"):
             names.add("snakemake")
-            if rule.script and not (uses_conda(workflow) and rule.conda_env):
-                sources.append(Path(rule.basedir.join(str(rule.script)).get_path_or_uri(secret_free=True)))
-        elif not rule.script and not rule.notebook:
+            if (file := rule.script or rule.notebook) and not has_conda:
+                sources.append(Path(rule.basedir.join(str(file)).get_path_or_uri(secret_free=True)))
+        elif not rule.script:
             names.update(("snakemake", "cloudpickle"))
             sources += [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
+    if any(source.suffix in DOCUMENT_SUFFIXES for source in sources):
+        names.update(JUPYTER)
     names |= imported_names(sources)
-    return sorted(name for name in names - {"noria"} if providers(name))
+    modules = {name for name in names if providers(name)}
+    return sorted((modules | _packages_with_programs(texts)) - {"noria"})
+
+
+def _packages_with_programs(texts: list[str]) -> set[str]:
+    """Return the packages that pip has installed beside this Python, and whose programs some texts name."""
+    folder = Path(sysconfig.get_path("scripts"))
+    words = {word for text in texts for word in words_of(text) if "/" not in word and len(word) < 256}
+    programs = {folder / word for word in words if shutil.which(word) == str(folder / word)}
+    packages = set()
+    for package in distributions() if programs else ():
+        rows = csv.reader((package.read_text("RECORD") or "").splitlines())
+        paths = (str(package.locate_file(row[0])) for row in rows if row and row[0].startswith(".."))
+        if programs.intersection(Path(os.path.normpath(path)) for path in paths):
+            packages.add(package.name)
+    return packages
 
 
 def _started_scripts(rule: Any, dag: Any) -> list[Path]:
@@ -127,9 +153,9 @@ def _started_scripts(rule: Any, dag: Any) -> list[Path]:
         if isinstance(value, str | Path)
         for word in (str(value), *str(value).split())
     }
-    names = {normal_name(word) for word in words if word.endswith(".py")}
+    names = {normal_name(word) for word in words if word.endswith((".py", *DOCUMENT_SUFFIXES))}
     if "python" not in rule.shellcmd:
-        names = {name for name in names if os.access(name, os.X_OK)}
+        names = {name for name in names if not name.endswith(".py") or os.access(name, os.X_OK)}
     if names:
         products = {normal_name(file) for job in dag.jobs for file in job.products()}
         names = {name for name in names if products.isdisjoint(map(str, (name, *Path(name).parents)))}

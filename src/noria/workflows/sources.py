@@ -87,13 +87,16 @@ def _is_source(name: str) -> bool:
 
 
 def may_travel(name: str) -> bool:
-    """Return whether a call can get a file, and neither its name nor its start suggests a secret."""
+    """Return whether a call can get a path, and neither its name nor its start suggests a secret."""
     if SECRET.search(name) or "\\" in name or not name.isprintable():
         return False
     try:
         with Path(name).open("rb") as file:
             content = file.read(FILE_BYTES_MAX)
         refuse_keys(name, content)
+    except IsADirectoryError:
+        # The client checks each of its files when it sends them. The home folder would be too much.
+        return not Path.home().resolve().is_relative_to(Path(name).resolve())
     except (OSError, CannotTravel):
         return False
     return not credential_in(content)

@@ -15,6 +15,7 @@ from snakemake import wrapper as wrappers
 from snakemake.common import RULEFUNC_CONTEXT_MARKER
 from snakemake.common.tbdstring import TBDString
 from snakemake.io import is_flagged
+from snakemake.notebook import notebook
 from snakemake.script import script
 from snakemake.shell import MAX_ARG_LEN, shell
 from snakemake.sourcecache import SourceFile
@@ -104,8 +105,10 @@ def _refuse_unsupported(job: Any) -> None:
         raise RuleRefused(
             "it names envmodules, which a jail cannot load: use a conda: file, and only --sdm conda"
         )
-    if job.is_notebook or job.is_cwl:
-        raise RuleRefused(f"Noria runs no notebook: or cwl: rules: use script: or papermill, or {LOCAL}")
+    if job.is_cwl:
+        raise RuleRefused(f"Noria runs no cwl: rules: use shell: or script:, or {LOCAL}")
+    if job.is_notebook and job.dag.is_edit_notebook_job(job):
+        raise RuleRefused("a notebook can be edited only on this machine: leave out --executor noria")
     if job.is_service:
         raise RuleRefused(f"Noria runs no service() outputs: {LOCAL}, like those that use it")
     if any(file.is_storage and not file.storage_object.retrieve for file in (*job.input, *job.output)):
@@ -171,6 +174,11 @@ def _command(job: Any, stem: str, arguments: Mapping[str, Any]) -> RuleCommand:
         given = inspect.signature(script).bind(*values).arguments
         recorded.append(script_command(stem, given["path"], given))
 
+    def record_notebook(*values: Any) -> None:
+        given = inspect.signature(notebook).bind(*values).arguments
+        path = format_like_snakemake(str(given["path"]), wildcards=job.wildcards, params=given["params"])
+        recorded.append(script_command(stem, path, given | {"runtime_paths": None}))
+
     def record_wrapper(*values: Any) -> None:
         given = inspect.signature(wrappers.wrapper).bind(*values).arguments
         file = wrappers.get_script(given["path"], job.dag.workflow.sourcecache, prefix=given["prefix"])
@@ -178,6 +186,11 @@ def _command(job: Any, stem: str, arguments: Mapping[str, Any]) -> RuleCommand:
             raise RuleRefused(f"this machine cannot fetch the wrapper {given['path']!r}: check its name")
         recorded.append(script_command(stem, file, given | {"basedir": "", "runtime_paths": None}))
 
-    recorders = {"shell": record_shell, "script": record_script, "wrapper": record_wrapper}
+    recorders = {
+        "shell": record_shell,
+        "script": record_script,
+        "notebook": record_notebook,
+        "wrapper": record_wrapper,
+    }
     FunctionType(function.__code__, function.__globals__ | recorders)(**arguments)
     return recorded[0]
