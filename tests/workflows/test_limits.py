@@ -7,7 +7,8 @@ import pytest
 from snakemake.resources import Resources
 
 from noria.client.errors import MemoryLimitReached
-from noria.native.client.matchmaking.sizes import MachineSize
+from noria.market.messages import NativeOffer, Shape
+from noria.native.client.matchmaking.sizes import MachineSize, sizes_offered
 from noria.primitives.system.limits import total_cores
 from noria.work.units.receipts import Status
 from noria.workflows.errors import RuleRefused
@@ -49,6 +50,15 @@ def test_a_job_fits_one_of_the_machines(resources, cores, memory):
     limits, _ = limits_on(MachineSize(64, 24 * GIB), MachineSize(8, 256 * GIB), MachineSize(4, 16 * GIB, 1))
     options = limits.fit(job_with(16, **resources))
     assert (options["cores_per_call"], options["memory"]) == (cores, memory)
+
+
+def test_only_machines_with_the_labels_and_python_count_and_a_cluster_counts_by_its_machines():
+    offers = [
+        NativeOffer(64, GIB, 0, ["3.11"], False, []),
+        NativeOffer(32, GIB, 0, ["3.9"], False, [], labels=("ssd",)),
+        NativeOffer(80, GIB, 0, ["3.11"], False, [], (Shape(8, GIB, seconds=HOUR),), labels=("ssd",)),
+    ]
+    assert sizes_offered(offers, "3.11", frozenset({"ssd"})) == [MachineSize(8, GIB, seconds=HOUR - 240)]
 
 
 def test_a_miner_that_pretends_size_and_lack_causes_few_repeats():

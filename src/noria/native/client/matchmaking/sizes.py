@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from noria.market.messages import NativeOffer
 from noria.native.gpus.prices import UNASKED_CORES_MAX
-from noria.native.shapes import shapes_of
+from noria.native.shapes import INSTALL_SECONDS, shapes_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,8 @@ def sizes_offered(offers: Iterable[NativeOffer], python: str, labels: frozenset[
             shape.memory_bytes,
             len(shape.gpus),
             min(offer.gpu_cores, UNASKED_CORES_MAX),
-            shape.seconds,
+            # A call with packages needs this much beyond its limit.
+            shape.seconds and max(shape.seconds - INSTALL_SECONDS, 1),
         )
         for offer in offers
         if python in offer.pythons and labels.issubset(offer.labels)
