@@ -1,5 +1,6 @@
 """How a job's undeclared files and variables are guessed and noticed."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -12,7 +13,7 @@ from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import named_paths, words_of
 from noria.workflows.orders import FOLDER, UNLISTED
 from noria.workflows.stand_ins import StandIns
-from noria.workflows.variables import refuse_read, refuse_set
+from noria.workflows.variables import refuse_read, refuse_set, sent_variables
 
 MAPS = """import mmap; file = open("f", "r+b"); mmap.mmap(file.fileno(), 0)[:]"""
 
@@ -117,3 +118,10 @@ def test_a_variable_must_be_declared(refuse, code):
 
 def test_a_snakefile_may_read_a_variable():
     refuse_set(['word = os.environ["RULE_WORD"]\n# os.environ["RULE_WORD"] = ""'], ())
+
+
+def test_jobs_get_settings_but_no_secret_path_or_unknown_variable(monkeypatch):
+    sent = {"MKL_CBWR": "AVX2", "OWN_FOLDER": "/data"}
+    kept = {"TF_TOKEN_host": "x", "R_LIBS": "/lib", "OWN_KEY": "x", "R_HUB": "ghp_" + "a1B2" * 9}
+    monkeypatch.setattr(os, "environ", sent | kept | {"DATABASE": "x"})
+    assert sent_variables(['os.environ["OWN_FOLDER"] = f\nos.environ["OWN_KEY"] = k']) == sent

@@ -16,6 +16,8 @@ from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
 
 UNTIDY = """
+    import os
+    os.environ["OWN_WORD"] = "own"
     configfile: "config.yaml"
     rule reports:
         input: "flags/appended"
@@ -23,13 +25,14 @@ UNTIDY = """
         params: raw=lambda _: config["raw"][::-1]
         shell:
             "r=$(echo stluser | rev); (cat $r/fits/*.txt $r/history; cat $(echo {params.raw} | rev)/*;"
-            "cat $(echo selbat | rev)/*) > {output}; rm $r/scratch; ln -s fits/a.txt $r/lost-link"
+            "cat $(echo selbat | rev)/*; env | grep -e ^OWN_ -e ^OPENBLAS_C -e SEED | sort) > {output};"
+            " rm $r/scratch; ln -s fits/a.txt $r/lost-link"
     rule appends:
-        input: "flags/fitted"
+        input: "flags/fitted", "packed", "edited"
         output: touch("flags/appended")
-        shell: "echo second >> $(echo yrotsih/stluser | rev)"
+        shell: "echo second >> $(echo yrotsih/stluser | rev); gzip -n packed; echo more >> edited"
     rule fits:
-        output: touch("flags/fitted"), "reads.bam"
+        output: touch("flags/fitted"), "reads.bam", touch("packed"), touch("edited")
         shell:
             "mkdir -p results/fits results/empty; cd results; echo 1 > fits/a.txt; echo first > history;"
             "echo > scratch;"
@@ -54,7 +57,7 @@ def test_undeclared_files_travel_both_ways(tmp_path):
     for words in ["--cores", "1"], IN_JAIL:
         folder = project_with(tmp_path, UNTIDY, FILES)
         subprocess.run("git init -q && git add tables", shell=True, cwd=folder, check=True, timeout=60)
-        done = snakemake(folder, *words)
+        done = snakemake(folder, *words, OPENBLAS_CORETYPE="Haswell", PYTHONHASHSEED="7")
         assert done.returncode == 0, done.stdout
         trees.append({name: one for name, one in tree_of(folder).items() if not name.startswith(".git")})
         folder.rename(tmp_path / str(len(trees)))
@@ -93,7 +96,7 @@ def _take(undeclared, changes, *, text="new", turn=None, appended=()):
     rows = [change if isinstance(change, tuple) else (change, 3, 0o644, "") for change in changes]
     report = JobReport(measures=[], changes=rows, appended=list(appended), remoded={}, links={}, modes={})
     turn = undeclared.turn if turn is None else turn
-    return undeclared.take(report, Path("../carrier"), turn, lambda name: files.may_write(name, words))
+    return undeclared.take(report, Path("../carrier"), turn, set(), lambda name: files.may_write(name, words))
 
 
 def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):

@@ -35,7 +35,7 @@ from noria.workflows.software import collation, environment_file, home_settings
 from noria.workflows.sources import ProjectSources
 from noria.workflows.steps import output_name, plan_step
 from noria.workflows.undeclared import UndeclaredFiles
-from noria.workflows.variables import refuse_read, refuse_set
+from noria.workflows.variables import refuse_read, refuse_set, sent_variables
 
 WHOLE: Final = "whole://"
 
@@ -46,6 +46,7 @@ class JobCall:
 
     `guessed` has the undeclared paths that it gets because its code names them, and `sent` all that it gets.
     `words` may be the names of other files. `turn` is that of `UndeclaredFiles` when the call was planned.
+    Miners have made its `intermediate` inputs, so it may also change or remove them.
     """
 
     options: dict[str, Any]
@@ -55,6 +56,7 @@ class JobCall:
     sent: set[str]
     words: set[str]
     turn: int
+    intermediate: set[str]
 
     def within(self, environment: Path | None) -> JobCall:
         """Return the call with an `environment`, unless it has its own."""
@@ -73,7 +75,7 @@ def members_of(job: Any) -> list[Any]:
 class CallPlanner:
     """Plans the calls of one run, whose jobs get the `declared` variables and the `shared` paths.
 
-    The user lets jobs run `without` some paths. `sources` go to every job.
+    The user lets jobs run `without` some paths. `sources` and `variables` go to every job.
     """
 
     def __init__(
@@ -94,6 +96,7 @@ class CallPlanner:
         self._declared = declared
         included = (Path(one.get_path_or_uri(secret_free=True)) for one in dag.workflow.included)
         self._snakefiles = list(map(read_code, included))
+        self.variables = sent_variables(self._snakefiles)
         self._undeclared = undeclared
         self._missed = MissedPaths()
         self._collation = collation()
@@ -126,7 +129,7 @@ class CallPlanner:
         sources = [name for each in planned.values() for name in each.sources]
         named = named_paths(texts, sources, inputs, self.files.is_made)
         for each in planned.values():
-            known = {*self._declared, *each.step["env"]}
+            known = {*self._declared, *self.variables, *each.step["env"]}
             refuse_set(self._snakefiles, known)
             refuse_read([each.code, *map(read_code, map(Path, named.code))], known)
         turn = self._undeclared.turn
@@ -160,6 +163,7 @@ class CallPlanner:
             mount=TOP,
             carrier=carrier,
             settings=self._settings,
+            variables=self.variables,
             umask=self._umask,
             expected=sorted(expected),
             collation=self._collation,
@@ -177,7 +181,8 @@ class CallPlanner:
         stems = {os.path.splitext(name)[0] for name in inputs | products}  # noqa: PTH122 - it never raises
         words = named.words | named.outside | stems
         arrivals = [(name, Path(name)) for name in sorted(moved)]
-        return JobCall(options, order, arrivals, guessed, sent | self._shared, words, turn)
+        intermediate = set(filter(self.files.is_intermediate, declared))
+        return JobCall(options, order, arrivals, guessed, sent | self._shared, words, turn, intermediate)
 
     def learn(self, job: Any, call: JobCall, missed: Missed) -> bool:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""

@@ -61,6 +61,7 @@ SLOW: Final = (
 )
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 SOURCES: Final = "every job gets the project's small source files: {names}"
+VARIABLES: Final = "every job gets these of your variables: {names}"
 ACTIVATED: Final = (
     "a machine lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
     "--noria-conda {prefix} to give them to all rules from the start"
@@ -155,6 +156,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 raise WorkflowError(f"Noria cannot start: {error}") from error
             if names := ", ".join(map(repr, sorted(self._guessed))):
                 self.logger.warning(f"noria: {SOURCES.format(names=names)}")
+            if names := ", ".join(self._planner.variables):
+                self.logger.warning(f"noria: {VARIABLES.format(names=names)}")
             # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
             warnings.filterwarnings("ignore", category=FileNotSent)
             warnings.filterwarnings("ignore", category=FileNotWritten)
@@ -257,7 +260,9 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         carrier = Path(call.order["carrier"])
         may_write = partial(self._planner.files.may_write, words=call.words)
         try:
-            returned, lost, clashed = self._undeclared.take(report, carrier, call.turn, may_write)
+            returned, lost, clashed = self._undeclared.take(
+                report, carrier, call.turn, call.intermediate, may_write
+            )
         finally:
             shutil.rmtree(carrier, ignore_errors=True)
         self._warn_of(rule, {NOT_RETURNED: lost, CLASHED: clashed})

@@ -63,6 +63,13 @@ class WorkflowFiles:
         """Return whether a path is a job's product and a folder."""
         return name in self._makers and os.path.isdir(name)  # noqa: PTH112 - it never raises
 
+    def is_intermediate(self, name: str) -> bool:
+        """Return whether a path is a writable file that a miner makes."""
+        job, _ = self._makers.get(name, (None, False))
+        if job is None or job.is_local or Path(name).is_symlink() or not Path(name).is_file():
+            return False
+        return bool(Path(name).stat().st_mode & 0o200)
+
     def is_steady(self, name: str) -> bool:
         """Return whether a path is up to date, and no job of this run will change or remove it."""
         if name in self._written_folders or self._undeclared.holds(name):

@@ -131,7 +131,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
 
 def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
-    base = _variables(order["has_conda"])
+    base = _variables(order)
     try:
         # On a disk that cannot tell, the job must be repeated in any case.
         layers = [] if stand_ins.entered() else order["layers"]
@@ -205,14 +205,18 @@ def _prepare(step: RuleStep) -> None:
         os.mkfifo(name)
 
 
-def _variables(has_conda: bool) -> dict[str, str]:
+def _variables(order: JobOrder) -> dict[str, str]:
     """Return the variables that all steps share."""
     variables = dict(os.environ)
+    # Snakemake leaves the seed to the user. In contrast, a conda environment's variables replace the user's.
+    variables.pop("PYTHONHASHSEED", None)
+    # Without a zone, R looks for the machine's, and warns.
+    variables = {"TZ": "UTC"} | order["variables"] | variables
     variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
     variables[PYTHON_VARIABLE] = sys.executable
     variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
     variables[JAIL_PYTHON_VARIABLE] = sys.executable
-    if has_conda:
+    if order["has_conda"]:
         for name in CONDA_CONFLICTS:
             variables.pop(name, None)
         python = os.path.join(variables["CONDA_PREFIX"], "bin", "python")

@@ -19,6 +19,8 @@ REPEATS_MAX: Final = 10
 NEIGHBOURS_MAX: Final = 256
 NEIGHBOUR_BYTES_MAX: Final = 16 << 20
 """A job that reads one file of a folder often reads the next. So few cost less than a further repeat."""
+COMMON_MAX: Final = 16
+COMMON_BYTES_MAX: Final = 64 << 10
 
 
 def missed_by(error: BaseException) -> Missed:
@@ -35,11 +37,12 @@ class MissedPaths:
     def __init__(self) -> None:
         self._of_job: dict[Any, set[str]] = {}
         self._first_of_rule: dict[str, set[str]] = {}
+        self._common: set[str] = set()
         self._repeats = Counter[Any]()
 
     def of(self, job: Any) -> set[str]:
         """Return a job's paths. It also gets those of the first job of its rule, but not of all others."""
-        return self._of_job.get(job.jobid, set()) | self._first_of_rule.get(job.name, set())
+        return self._of_job.get(job.jobid, set()) | self._first_of_rule.get(job.name, set()) | self._common
 
     def learn(self, job: Any, missed: Missed, order: JobOrder, is_offered: Callable[[str], bool]) -> bool:
         """Note what a job with this `order` has missed. Return whether a repeat would get all that."""
@@ -57,6 +60,11 @@ class MissedPaths:
         own = self._of_job.setdefault(job.jobid, set())
         own |= files | folders | set(_neighbours(files, sizes, is_offered))
         self._first_of_rule.setdefault(job.name, own)
+        # All rules often read the same small file of settings, such as .Rprofile.
+        if len(self._common) < COMMON_MAX:
+            self._common = self._common | {
+                name for name in files if 0 < sizes.get(name, 0) <= COMMON_BYTES_MAX
+            }
         return True
 
 

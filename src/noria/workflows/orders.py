@@ -90,6 +90,8 @@ class JobOrder(TypedDict):
         The folder in which the job's undeclared files return.
     settings
         The names and sizes of the user's files of settings, from the home folder.
+    variables
+        Those of the user's variables that are no secrets.
     expected
         Paths outside the project that the steps name, and that the user's machine has.
     collation
@@ -106,6 +108,7 @@ class JobOrder(TypedDict):
     mount: str
     carrier: str
     settings: dict[str, int]
+    variables: dict[str, str]
     umask: int
     expected: list[str]
     collation: str

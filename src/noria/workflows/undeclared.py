@@ -1,7 +1,7 @@
 """Puts the files that jobs write without declaring them into the project, and remembers those that it cannot.
 
 A miner chooses their names. So only data returns, only to places that the workflow points to, and it replaces
-nothing but what has returned in this way. Any other change is *lost*: later jobs get a stand-in for it.
+nothing but what miners have made. Any other change is *lost*: later jobs get a stand-in for it.
 """
 
 from __future__ import annotations
@@ -80,16 +80,24 @@ class UndeclaredFiles:
                 for name, (size, time_ns, mode, text) in stored.items()
             }
 
-    def take(self, report: JobReport, carrier: Path, turn: int, may_write: Callable[[str], bool]) -> Arrival:
+    def take(
+        self,
+        report: JobReport,
+        carrier: Path,
+        turn: int,
+        intermediate: Set[str],
+        may_write: Callable[[str], bool],
+    ) -> Arrival:
         """Apply the undeclared changes of a job that was planned at a `turn`.
 
-        `may_write` says whether the workflow points to a path.
+        It may change its `intermediate` inputs. `may_write` says whether the workflow points to another path.
         """
         now = time.time_ns()
         remoded = {_key(name): mode for name, mode in report["remoded"].items() if _is_normal(name)}
         new = {name: _Record(REMODED, now, mode & 0o777) for name, mode in remoded.items()}
         new = {name: record for name, record in new.items() if os.path.lexists(name) and not self.holds(name)}
         appended = set(map(_key, report["appended"]))
+        own = set(map(_key, intermediate))
         clashed = set()
         rows = [
             (_key(row[0]), index, row) for index, row in enumerate(report["changes"]) if _is_plausible(row)
@@ -106,6 +114,9 @@ class UndeclaredFiles:
             with suppress(OSError, InvalidOption):
                 if is_whole and self._has_same(name, copy) and not mode & 0o111:
                     del new[name]
+                elif name in own and name not in clashed and (is_whole or size == REMOVED):
+                    _replace(name, copy if is_whole else None)
+                    new[name] = _Record(RETURNED, _time_ns(name) or 0)
                 elif name in clashed or size == REMOVED:
                     self._remove(name)
                 elif is_file and not mode & 0o111 and may_write(name):
@@ -224,6 +235,16 @@ def _checked_place(name: str) -> Path:
     outside = OutsideNames(Path.cwd(), is_native=True, mirror=True)
     [path] = DeclaredOutputs([name], outside).locate().values()
     return path
+
+
+def _replace(name: str, copy: Path | None) -> None:
+    """Replace or remove a file. It keeps its mode."""
+    path = _checked_place(name)
+    if copy is None:
+        path.unlink()
+    else:
+        shutil.copymode(path, copy)
+        shutil.move(copy, path)
 
 
 def _key(name: str) -> str:

@@ -1,18 +1,30 @@
-"""Refuses a rule that depends on a variable of this process, which its job would not get."""
+"""Chooses the variables of this process that jobs get, and refuses a rule that names another.
+
+A local job inherits them all, but a shell's variables often hold secrets.
+"""
 
 from __future__ import annotations
 
 import os
 import re
 from collections.abc import Collection, Iterable
+from itertools import filterfalse
 from typing import Final
 
+from noria.primitives.internet.credentials import credential_in
 from noria.workflows.errors import RuleRefused
 
 MACHINES_VARIABLES: Final = re.compile(
     r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|\w*PATH|CONDA_\w+|CUDA_\w+|NORIA_\w+"
 )
 """These describe a machine, so each has its own."""
+LIBRARIES: Final = re.compile(
+    r"(OPENBLAS|GOTO|MKL|BLIS|G?OMP|KMP|NPY|NUMPY|NUMBA|NUMEXPR|SCIPY|SKLEARN|PANDAS|POLARS|DASK|HDF5|GDAL|"
+    r"OGR|PROJ|JAX|XLA|TF|KERAS|(PY)?TORCH|CUBLAS|PYTENSOR|THEANO|R|JULIA|_?JAVA|GLIBC|SOURCE_DATE)_|"
+    r"MPLBACKEND|POSIXLY_CORRECT|PYTHON(HASHSEED|OPTIMIZE|UTF8|IOENCODING|WARNINGS|INTMAXSTRDIGITS)"
+)
+"""Programs read these unasked, and a result can depend on them, as on ``OPENBLAS_CORETYPE``."""
+SECRET: Final = re.compile(r"SECRET|PASS|CREDENTIAL|TOKEN(?!IZER)|KEY|AUTH|PWD|LICEN[CS]E|_PAT\b", re.I)
 READ: Final = re.compile(
     r"""(?:\$(?!ENV\{)\{?|printenv +|(?:environ(?:\.get)?|getenv|ENV|ENVIRON)[\[({]\s*["']?)([A-Za-z_]\w*)"""
 )
@@ -22,18 +34,27 @@ SET: Final = re.compile(
 NOT_SENT: Final = "which jobs do not get: pass --envvars {name}, or unset it"
 
 
+def sent_variables(snakefiles: Iterable[str]) -> dict[str, str]:
+    """Return the settings of libraries, and the variables that the workflow sets for its programs."""
+    own = _named(SET, snakefiles)
+    # A path means nothing on another machine.
+    settings = {name for name, value in os.environ.items() if LIBRARIES.match(name) and "/" not in value}
+    chosen = {name: os.environ[name] for name in sorted(settings | own) if not SECRET.search(name)}
+    return {name: value for name, value in chosen.items() if not credential_in(os.fsencode(value))}
+
+
 def refuse_read(codes: Iterable[str], known: Collection[str]) -> None:
     """Raise `RuleRefused` if a rule's code reads a variable that is not `known` to its job."""
-    if name := _first_unsent(READ, codes, known):
+    if name := min(_named(READ, codes).difference(known), default=""):
         raise RuleRefused(f"it reads the variable {name}, {NOT_SENT.format(name=name)}")
 
 
 def refuse_set(snakefiles: Iterable[str], known: Collection[str]) -> None:
     """Raise `RuleRefused` if the workflow sets such a variable. Any of its programs may read that."""
-    if name := _first_unsent(SET, snakefiles, known):
+    if name := min(_named(SET, snakefiles).difference(known), default=""):
         raise RuleRefused(f"the Snakefile sets the variable {name}, {NOT_SENT.format(name=name)}")
 
 
-def _first_unsent(pattern: re.Pattern[str], codes: Iterable[str], known: Collection[str]) -> str:
+def _named(pattern: re.Pattern[str], codes: Iterable[str]) -> set[str]:
     names = {name for code in codes for name in pattern.findall(code)} & os.environ.keys()
-    return min((name for name in names - {*known} if not MACHINES_VARIABLES.fullmatch(name)), default="")
+    return set(filterfalse(MACHINES_VARIABLES.fullmatch, names))
