@@ -142,7 +142,7 @@ def test_code_returns_to_a_folder_unless_that_lies_in_a_package():
 
 def test_a_returned_link_leads_no_later_write_or_hidden_upload():
     deliver(["out/", "b/"], [], {"out": "data", "b/l": "data"})
-    with pytest.raises(InvalidOption, match="behind the relative link"):
+    with pytest.raises(InvalidOption, match="behind the link"):
         declare("out/a")
     assert sent("whole://out", "whole://b") == ["b/l/a", "out/a"]
     with pytest.raises(CannotTravel, match="hidden"):
@@ -155,11 +155,32 @@ def test_a_link_that_has_returned_outside_leads_no_later_write_or_hidden_upload(
     deliver(["../out/"], [], {".noria-up-1/out": ".noria-up-1/raw"})
     Path("mine").symlink_to("../out")
     for name in ("../out/a", project.parent / "out/a", "mine/a"):
-        with pytest.raises(InvalidOption, match="behind the relative link"):
+        with pytest.raises(InvalidOption, match="behind the link"):
             declare(name)
     assert sent("whole://../out") == [".noria-up-1/out/a"]
+    assert sent("whole://mine") == ["mine/a"]
     deliver(["../out/"], [".noria-up-1/out/a"])
     assert (Path("../raw/a").read_text(), Path("../out/a").read_text()) == ("../raw/a", "new")
+    Path("../out/own").symlink_to("../raw")
+    assert declare("../out/own/b").locate() == {"../out/own/b": project.parent / "raw/b"}
+
+
+def test_the_users_own_relative_link_outside_is_followed():
+    Path("../results").symlink_to("raw")
+    deliver(["../results/b"], [".noria-up-1/results/b"])
+    assert Path("../raw/b").read_text() == "new"
+    assert ".noria-up-1/results/.env" in sent("whole://../results")
+
+
+def test_a_returned_link_is_known_in_another_project_and_with_another_text(project, monkeypatch):
+    deliver(["out/", "../other/out/"], [], {"out": "data", ".noria-up-1/other/out": ".noria-up-1/raw"})
+    # A workflow gives a link the text that the miner reports.
+    Path("out").unlink()
+    Path("out").symlink_to(project / "data")
+    assert sent("whole://out") == ["out/a"]
+    monkeypatch.chdir("../other")
+    with pytest.raises(InvalidOption, match="behind the link"):
+        declare("out/a")
 
 
 @pytest.mark.parametrize(
@@ -177,7 +198,7 @@ def test_a_link_that_has_returned_outside_leads_no_later_write_or_hidden_upload(
         ("../me/.bashrc", "settings in the home folder"),
         ("../me/.ssh/keys", "settings in the home folder"),
         ("../back/b", "leads back into the current folder"),
-        ("../loop/b", "loop of links"),
+        ("../loop/b", "writable folder"),
     ],
 )
 def test_an_unsafe_declaration_outside_is_refused(tmp_path, monkeypatch, name, reason):

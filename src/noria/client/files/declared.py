@@ -14,7 +14,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.inputs.hidden import may_be_returned
+from noria.client.files.inputs.returned_links import returned_link_to
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import expanded, guarded_folders
 from noria.client.files.outside import OutsideNames, is_outside
@@ -23,8 +23,6 @@ from noria.client.files.spellings import folded, real_path
 from noria.primitives.errors import InvalidOption
 
 OUTPUTS_MAX: Final = 4096
-HOPS_MAX: Final = 40
-"""Linux follows no longer chain of links."""
 REPOSITORIES: Final = frozenset({".git", ".hg", ".jj", ".svn"})
 """A shell's prompt or an editor runs what the settings in these say, without being asked."""
 RUNS_CODE: Final = (
@@ -76,23 +74,13 @@ class DeclaredOutputs:
 
     def _real(self, name: str) -> Path:
         """Follow only the links that no call can have returned, such as one to another disk."""
-        *folders, last = name.removesuffix("/").split("/")
-        path = self.base
-        hops = 0
-        while folders:
-            folder = folders.pop(0)
-            path = path.parent if folder == ".." else path / folder
-            if may_be_returned(path, self.base):
-                problem = f"lies behind the relative link {str(path)!r}, and a call may have returned that"
-                raise _refusal(name, f"{problem}: name the link's target, or make the link absolute")
-            if os.path.islink(path):  # noqa: PTH114 - it never raises
-                hops += 1
-                if hops > HOPS_MAX:
-                    raise _refusal(name, "lies behind a loop of links: remove it")
-                # The user's link may lead to one that a call has returned.
-                folders[:0] = path.readlink().parts
-                path = path.parent
-        return (real_path(path) if hops else path) / last
+        path = Path(os.path.normpath(self.base / name))
+        if link := returned_link_to(path.parent, self.base):
+            problem = f"lies behind the link {str(link)!r}, and a call may have returned that"
+            raise _refusal(name, f"{problem}: name the link's target")
+        # `real_path` may list folders, which is slow for thousands of outputs.
+        is_real = os.path.realpath(path.parent) == str(path.parent)
+        return path if is_real else real_path(path.parent) / path.name
 
     def _problem(self, name: str, path: Path, guarded: dict[str, str]) -> str:
         own = [each for each in (path, *path.parents) if not self.base.is_relative_to(each)]
@@ -118,7 +106,7 @@ class DeclaredOutputs:
             if any(os.path.lexists(path / each) for each in REPOSITORIES):
                 return "holds a repository, all of which would be replaced: choose another folder"
         nearest = next(filter(os.path.lexists, path.parents))
-        if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
+        if not os.path.isdir(nearest) or not os.access(nearest, os.W_OK | os.X_OK):  # noqa: PTH112
             return "does not lie in a writable folder: choose another place"
         return ""
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery.backups import Backups, JournalEntry, digest_of, guarded, is_open_for_writing
+from noria.client.files.inputs.returned_links import record_of
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import DIRECTORY, DiskRoom, Streamed
 from noria.client.files.partials import partial_name, remove_abandoned, remove_partial
@@ -97,9 +98,24 @@ class OutputWriter:
             for output, (_, path) in staged.items():
                 with guarded(path.parent):
                     self._keep_old(output.removesuffix("/"), path, returned[output])
-            for new, path in staged.values():
+                if returned[output].links:
+                    self._record_links(path)
+            for output, (new, path) in staged.items():
                 with guarded(path.parent):
                     _swap(new, path, stack)
+                if not returned[output].links:
+                    with suppress(OSError):
+                        record_of(path).unlink()
+
+    def _record_links(self, path: Path) -> None:
+        record = record_of(path)
+        try:
+            record.parent.mkdir(parents=True, exist_ok=True)
+            record.touch()
+        except OSError:
+            # The home folder may be read-only, and the project knows its own links without a record.
+            if not path.is_relative_to(self._base):
+                raise
 
     def _prepare(self, parent: Path) -> None:
         parent.mkdir(parents=True, exist_ok=True)

@@ -56,20 +56,6 @@ class HiddenNames:
 NO_HIDDEN: Final = HiddenNames()
 
 
-def may_be_returned(path: Path, base: Path) -> bool:
-    """Return whether a path is a link that a call could have returned.
-
-    Such a link is relative, and never leads from the project `base` to the outside.
-    """
-    if not os.path.islink(path) or (target := path.readlink()).is_absolute():  # noqa: PTH114 - it never raises
-        return False
-    # The machine's own links, such as /tmp on macOS, are root's.
-    if path.lstat().st_uid == 0 != os.geteuid():
-        return False
-    parent = path.parent.resolve()
-    return not parent.is_relative_to(base) or Path(os.path.normpath(parent / target)).is_relative_to(base)
-
-
 def is_hidden_entry(name: object) -> bool:
     """Return whether an entry of ``files=`` names hidden files."""
     return isinstance(name, str) and name.startswith(SCHEME)

@@ -15,7 +15,8 @@ from noria.client.files.errors import refusal
 from noria.client.files.hub.cache import cache_folders, is_blob, repository_of
 from noria.client.files.hub.torch_cache import TORCH_SCHEME, is_in_torch_cache
 from noria.client.files.inputs.hashing import Version
-from noria.client.files.inputs.hidden import NO_HIDDEN, HiddenNames, may_be_returned
+from noria.client.files.inputs.hidden import NO_HIDDEN, HiddenNames
+from noria.client.files.inputs.returned_links import returned_link_to
 from noria.work.files.manifest import FILES_MAX, FOLDER_BYTES_MAX
 from noria.work.units.ids import BlobId
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
@@ -103,8 +104,7 @@ def scan(
     repository = repository_of(given)
     project = current if given in hidden.whole else None
     # A miner could otherwise return a link to a sent folder, and then get that folder's hidden files.
-    inner = (step for step in (given, *given.parents) if current in step.parents)
-    is_whole = project is not None and not any(may_be_returned(step, current) for step in inner)
+    is_whole = project is not None and returned_link_to(given, current) is None
     if repository and (real.is_relative_to(repository / "snapshots") or is_blob(real, repository)):
         is_cached = repository.parent in map(Path.resolve, cache_folders())
         if _is_hidden(real, repository if is_cached else current):

@@ -10,8 +10,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from noria.client.files.declared import HOPS_MAX, could_be_imported, is_reserved
+from noria.client.files.declared import could_be_imported, is_reserved
 from noria.client.files.delivery.outputs import ReturnedFile, ReturnedOutput
+from noria.client.files.inputs.returned_links import HOPS_MAX
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import CODE_SUFFIXES, Streamed
 from noria.client.files.outside import is_outside, script_name
