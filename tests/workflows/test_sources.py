@@ -104,6 +104,35 @@ def test_a_created_environment_decides_the_packages_but_admits_no_folder_for_pip
     assert (folder / "plain.txt").read_text() == "tool 1.0\n", done.stdout
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("choice", [("--sdm", "conda"), ("--noria-conda", "plain.yml")])
+def test_an_edited_file_of_requirements_reruns_its_rules(tmp_path, choice):
+    require_jail()
+    recipe = "channels: [tiny]\ndependencies:\n- tool\n- pip: [-r needs.txt]\n"
+    rules = CREATED.replace('"plain", "pip"', '["plain"] * (not os.path.exists("plain.txt.old"))')
+    folder = project_with(tmp_path, rules, {"plain.yml": recipe, "needs.txt": "# None yet\n"})
+    record = tmp_path / "created/conda-meta/tool.json"
+    record.parent.mkdir(parents=True)
+    with Channel(tmp_path) as channel:
+        path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
+        channel.add("tool", "2.0")
+        channel.add("pip")
+        record.write_text(json.dumps({"url": channel.url + path, "sha256": sha256}))
+
+        def printed() -> str:
+            return snakemake(
+                folder, "plain.txt", *IN_JAIL, *choice, NORIA_CONDA_CHANNELS=channel.option
+            ).stdout
+
+        assert "Finished" in printed()
+        assert "Nothing to be done" in printed()
+        (folder / "plain.txt.old").touch()
+        (folder / "needs.txt").write_text("# Still none\n")
+        assert "Finished" in printed()
+    # The created environment is older than the edit.
+    assert (folder / "plain.txt").read_text() == "tool 2.0\n"
+
+
 def test_an_environments_pins_include_what_pip_has_added_from_an_index(tmp_path, capsys):
     sites = "lib/python3.10/site-packages"
     for name, installer in {"a": "pip", "b": "conda", "c": "pip", "noria": "pip", "own": "uv"}.items():

@@ -22,13 +22,17 @@ from noria.workflows.reruns import MinersEnvironment
 def as_created(dag: Any, spec: Any, file: Path) -> Path:
     """Return a pin file of that environment if miners can have the same, and otherwise the `file`."""
     prefix = Path(MinersEnvironment(dag.workflow, env_file=spec.file).address)
-    if not prefix.with_suffix(".env_setup_done").exists():
+    done = prefix.with_suffix(".env_setup_done")
+    if not done.exists():
         return file
     subdir = CondaLocks(is_local=dag.workflow.executor_settings.local).subdir
     try:
         recipe = recipe_of_text(read_text(file), subdir)
         # A file that asks pip for a URL or a folder must still be refused.
-        requirements_of(recipe.pip, file.parent)
+        _, included = requirements_of(recipe.pip, file.parent)
+        # Snakemake keeps an environment although a file of -r has changed.
+        if any((file.parent / name).stat().st_mtime > done.stat().st_mtime for name, _ in included):
+            return file
         pins = pin_file_of(prefix)
         urls = recipe_of_text(pins.read_text(), subdir).specs
     except (RecipeError, RuleRefused):

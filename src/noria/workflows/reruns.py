@@ -2,7 +2,8 @@
 
 Snakemake keeps a hash of each output's software, but leaves out the environments that it does not install.
 Here they count too, with Snakemake's own hash, so that a change of the executor reruns nothing.
-The file of ``--noria-conda`` has no such hash, so each output that it has served gets a record of its own.
+That hash covers neither the file of ``--noria-conda`` nor those that a ``pip:`` section includes with ``-r``,
+so each output that they have served gets a record of its own.
 """
 
 from __future__ import annotations
@@ -16,7 +17,11 @@ from typing import Any
 
 from snakemake.deployment.conda import CondaEnvFileSpec, Env
 from snakemake.persistence import PersistenceBase
+from snakemake.sourcecache import LocalSourceFile
 
+from noria.native.client.conda.pip_section import requirements_of
+from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
+from noria.native.conda.locks import SUBDIRS
 from noria.workflows.errors import RuleRefused
 from noria.workflows.listing import STATE
 from noria.workflows.software import PIN_SUFFIX, common_environment, uses_conda
@@ -72,25 +77,39 @@ def common_hash() -> str:
     except RuleRefused:
         # The executor refuses to start, and says why.
         return ""
-    return hashlib.sha256(file.read_bytes()).hexdigest() if file else ""
+    return hashlib.sha256(file.read_bytes()).hexdigest() + _included_hash(file) if file else ""
+
+
+def _included_hash(file: Path) -> str:
+    try:
+        recipe = recipe_of_text(read_text(file), SUBDIRS["x86_64"])
+        _, included = requirements_of(recipe.pip, file.parent)
+    except RecipeError:
+        # A job that needs the file says why it is refused.
+        return "unusable"
+    return "".join(digest for _, digest in included)
 
 
 def record_common(job: Any) -> None:
-    """Note whether that file has served a finished job's outputs."""
+    """Note which of those files have served a finished job's outputs."""
     for record in map(_record_of, job.output):
-        if common_hash() and not environment_hash(job):
+        if digest := _own_hash(job):
             record.parent.mkdir(parents=True, exist_ok=True)
-            record.write_text(common_hash())
+            record.write_text(digest)
         else:
             record.unlink(missing_ok=True)
 
 
 def _has_common_changed(job: Any, file: Any) -> bool:
     # Only a rule that is marked as local counts, since a dry run takes every rule for one.
-    if not common_hash() or job.rule.name in job.dag.workflow._localrules:
+    if not (digest := _own_hash(job)) or job.rule.name in job.dag.workflow._localrules:
         return False
     record = _record_of(file)
-    return record.exists() and record.read_text() != common_hash()
+    return record.exists() and record.read_text() != digest
+
+
+def _own_hash(job: Any) -> str:
+    return _first_hashes(job.dag, job.conda_env_spec)[1] if environment_hash(job) else common_hash()
 
 
 def _record_of(file: Any) -> Path:
@@ -106,9 +125,13 @@ def environment_hash(job: Any) -> str | None:
     """Return the hash that a job's environment had when this run first asked for it."""
     if not uses_conda(job.dag.workflow) or not isinstance(job.conda_env_spec, CondaEnvFileSpec):
         return None
-    return _first_hash(job.dag, job.conda_env_spec)
+    return _first_hashes(job.dag, job.conda_env_spec)[0]
 
 
 @cache
-def _first_hash(dag: Any, spec: Any) -> str:
-    return str(MinersEnvironment(dag.workflow, env_file=spec.file).hash)
+def _first_hashes(dag: Any, spec: Any) -> tuple[str, str]:
+    """Return Snakemake's hash, and that of the included files. A pin file replaces these."""
+    environment = MinersEnvironment(dag.workflow, env_file=spec.file)
+    if environment.pin_file or not isinstance(spec.file, LocalSourceFile):
+        return str(environment.hash), ""
+    return str(environment.hash), _included_hash(Path(spec.file.get_path_or_uri(secret_free=True)))
