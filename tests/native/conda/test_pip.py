@@ -126,6 +126,22 @@ def test_a_package_without_a_wheel_is_refused_or_left_out_of_a_pin_file(forge, p
     assert "leaves out source==1.0, of which the index gives no wheel" in capsys.readouterr().err
 
 
+def test_an_older_wheel_is_not_taken_silently(forge, publish, tmp_path, capsys):
+    add_python(forge)
+    publish("tool", "1.0")
+    (tmp_path / "index/tool-2.0.tar.gz").touch()
+    assert wheels_in(lock_of(with_pip("tool"))) == ["tool-1.0"]
+    assert "an older one's wheel is taken" in capsys.readouterr().err
+
+
+def test_a_token_in_the_path_of_an_index_is_not_shown(forge, monkeypatch):
+    add_python(forge)
+    monkeypatch.setenv("PIP_FIND_LINKS", f"{forge.url}/secret/wheels/")
+    with pytest.raises(InvalidOption, match="cannot get its packages") as caught:
+        lock_of(with_pip("tool"))
+    assert "secret" not in str(caught.value)
+
+
 def test_a_machine_installs_wheels_into_one_environment_only(forge, publish, bench, tmp_path):
     base = (*add_python(forge), add_distribution(forge, "pyflame", "flame", "1.0"))
     publish("flame", "2.0")

@@ -135,7 +135,9 @@ class WheelSolver:
             return list(tomllib.loads(solution.read_text("utf-8")).get("packages", []))
 
     def _failure(self, log: str) -> RecipeError:
-        words = " ".join(without_secrets(log).split())[:PROBLEM_CHARACTERS_MAX]
+        # Some indexes have their token in the path.
+        servers = re.sub(r"(https?://[^/\s]+/)\S+", r"\1...", without_secrets(log))
+        words = " ".join(servers.split())[:PROBLEM_CHARACTERS_MAX]
         if "No solution found" not in words:
             return RecipeError(
                 f"cannot get its packages for pip: check the network and pip's settings.\n{words}"

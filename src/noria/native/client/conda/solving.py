@@ -104,7 +104,9 @@ def solve(recipe: CondaRecipe, target: SolveTarget, subject: str) -> tuple[str, 
         provided = answer.distributions
     if not recipe.pip:
         return lock
-    tell(f"{subject}: choosing the wheels for pip")
+    # uv does not report which releases it has skipped.
+    caveat = "" if recipe.is_explicit else "; where pip would build a release, an older one's wheel is taken"
+    tell(f"{subject}: choosing the wheels for pip{caveat}")
     solver = WheelSolver.for_lock(lock, SolverClock(subject, SOLVE_SECONDS))
     wheels = solver.exactly(recipe.pip) if recipe.is_explicit else solver.beside(provided, recipe.pip)
     _check_count(len(lock) + len(wheels))
