@@ -108,9 +108,6 @@ DIFFERING = """
     rule contained:
         output: "contained"
         container: "docker://debian"
-        shell: "touch {output}"
-    rule modules:
-        output: "modules"
         envmodules: "bio/tool"
         shell: "touch {output}"
     rule introspects:
@@ -141,8 +138,6 @@ REASONS = {
     "copies": "it uses 'store/.meta/index', which",
     "guesses": "its command exited with status 4",
     "writes_outside": "outputs names '../.git/config', which belongs to a repository",
-    "contained": "it names a container",
-    "modules": "it names envmodules",
     "introspects": "its run: block uses a value that cannot leave",
     "forgets": "it has not made its output 'forgets'",
     "fails": "its command exited with status 3\nThe end of logs/fails.log:\n| the reason",
@@ -179,6 +174,13 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
     done = snakemake(folder, "reads", "needs_index", *IN_JAIL, "--keep-going", "--noria-files", "secret.txt")
     assert (folder / "reads").read_text() == "content\n"
     assert REASONS["needs_index"] in done.stdout
+
+
+def test_a_container_or_module_is_refused_only_if_snakemake_would_use_it(tmp_path):
+    folder = project_with(tmp_path, DIFFERING)
+    for method, reason in ("apptainer", "it names a container"), ("env-modules", "it names envmodules"):
+        assert reason in snakemake(folder, "contained", *IN_JAIL, "--sdm", method).stdout
+    assert snakemake(folder, "contained", *IN_JAIL).returncode == 0
 
 
 WITH_CONDA = """

@@ -96,12 +96,12 @@ def output_name(file: Any) -> str:
 
 def _refuse_unsupported(job: Any) -> None:
     methods = job.dag.workflow.deployment_settings.deployment_method
-    has_conda = DeploymentMethod.CONDA in methods and job.conda_env_spec
-    if job.container_img_url and (DeploymentMethod.APPTAINER in methods or not has_conda):
+    # Without these methods, a local run ignores the directives too.
+    if job.container_img_url and DeploymentMethod.APPTAINER in methods:
         raise RuleRefused(
             "it names a container, which a jail cannot start: use a conda: file, and only --sdm conda"
         )
-    if job.env_modules and (DeploymentMethod.ENV_MODULES in methods or not has_conda):
+    if job.env_modules and DeploymentMethod.ENV_MODULES in methods:
         raise RuleRefused(
             "it names envmodules, which a jail cannot load: use a conda: file, and only --sdm conda"
         )

@@ -650,6 +650,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             return [MachineSize(total_cores(), total_memory_bytes())]
         return self._job.machine_sizes(self._backend.native.limits, PYTHON)
 
+    def _is_refused(self) -> bool:
+        """Return whether all miners that answer refuse the conda channels. Ask this before anything else."""
+        return not isinstance(self._job, LocalJob) and self._job.is_refused(self._backend.native.limits)
+
     def _payable_core_seconds(self) -> int | None:
         """See `NativeJobThread.payable_core_seconds`. This machine's jail has no budget."""
         return None if isinstance(self._job, LocalJob) else self._job.payable_core_seconds()

@@ -226,6 +226,11 @@ class NativeJobThread(JobThread):
         asleep = [] if self._sleepers is None else self._sleepers.offers
         return sizes_offered([*(self._machines or ()), *asleep], python, self.wish.labels)
 
+    def is_refused(self, call: Call) -> bool:
+        """Return whether the miners lack the software of a job's first call. It waits for their offers."""
+        self._threads.ask(self._survey(call), None)
+        return self._software.is_refused(call)
+
     def payable_core_seconds(self) -> int | None:
         """Return about what the rest of a default budget buys; None if the user has set it, or it grows."""
         if not self.settings.has_default_budget or is_in_group(self._connected.access):

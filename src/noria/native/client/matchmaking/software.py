@@ -115,6 +115,12 @@ class SoftwareSurvey:
         self._software[miner].update(software)
         self._asked_at[miner].update(dict.fromkeys(software, loop_time()))
 
+    def is_refused(self, call: Call) -> bool:
+        """Return whether miners have answered a call's first question, and all of them with "no"."""
+        need = first_question(call)
+        answers = [software[need] for software in self._software.values() if need in software]
+        return bool(answers) and not any(answers)
+
     def holds(self, call: Call, miners: Iterable[Address]) -> bool:
         """Put the questions that are due for a call, and return whether it should wait for their answers."""
         if self._ask is None or not (needs := needs_of(call)):
