@@ -16,7 +16,7 @@ from tests.workflows.running import IN_JAIL, project_with, snakemake
 PYTHON = """
     from noria.workflows.software import imported_packages
     onstart:
-        print("miners get", imported_packages(workflow))
+        print("miners get", imported_packages(workflow).installed)
     rule imports:
         input: script="count.py"
         output: "imports"

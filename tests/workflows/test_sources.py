@@ -88,10 +88,12 @@ def test_jobs_read_a_source_that_nothing_names(tmp_path):
     assert done.stdout.count("small source files: 'Snakefile', 'plotrc'\n") == 1
 
 
-def test_a_created_environment_decides_the_packages_but_admits_no_folder_for_pip(tmp_path):
+def test_a_created_environment_decides_the_packages_but_admits_no_other_index(tmp_path):
     require_jail()
     recipe = "channels: [tiny]\ndependencies:\n- tool\n"
-    folder = project_with(tmp_path, CREATED, {"plain.yml": recipe, "pip.yml": recipe + "- pip: [./own]\n"})
+    folder = project_with(
+        tmp_path, CREATED, {"plain.yml": recipe, "pip.yml": recipe + "- pip: [--no-index]\n"}
+    )
     record = tmp_path / "created/conda-meta/tool.json"
     record.parent.mkdir(parents=True)
     with Channel(tmp_path) as channel:
@@ -100,7 +102,7 @@ def test_a_created_environment_decides_the_packages_but_admits_no_folder_for_pip
         record.write_text(json.dumps({"url": channel.url + path, "sha256": sha256}))
         words = ["plain.txt", "pip.txt", *IN_JAIL, "--sdm", "conda", "--keep-going"]
         done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option)
-    assert "has './own' for pip" in done.stdout
+    assert "has '--no-index' for pip" in done.stdout
     assert (folder / "plain.txt").read_text() == "tool 1.0\n", done.stdout
 
 
@@ -133,7 +135,7 @@ def test_an_edited_file_of_requirements_reruns_its_rules(tmp_path, choice):
     assert (folder / "plain.txt").read_text() == "tool 2.0\n"
 
 
-def test_an_environments_pins_include_what_pip_has_added_from_an_index(tmp_path, capsys):
+def test_an_environments_pins_include_what_pip_has_added_from_an_index(tmp_path):
     sites = "lib/python3.10/site-packages"
     for name, installer in {"a": "pip", "b": "conda", "c": "pip", "noria": "pip", "own": "uv"}.items():
         (folder := tmp_path / sites / f"{name}-1.0.dist-info").mkdir(parents=True)
@@ -144,4 +146,3 @@ def test_an_environments_pins_include_what_pip_has_added_from_an_index(tmp_path,
     record = {"url": "c.conda", "files": [f"{sites}/c-1.0.dist-info/METADATA"]}
     (tmp_path / "conda-meta/c.json").write_text(json.dumps(record))
     assert pin_file_of(tmp_path).read_text() == "@EXPLICIT\nc.conda#\n# noria-pip: a==1.0\n"
-    assert "miners do not get own" in capsys.readouterr().err

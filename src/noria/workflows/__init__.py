@@ -8,8 +8,9 @@ only in a group. A *stand-in* is a file in the jail with the name, size and time
 
 Flow: `executor` takes a job from Snakemake's scheduler. `steps` turns its rules into commands, with `scripts`
 for those that have a script or a ``run:`` block. `inputs` chooses the files to send, and `listing` names the
-rest of the project. In the jail, `guest` lays `links` and `stand_ins`, and runs the steps. The declared
-outputs return, and Snakemake checks them as after a local job.
+rest of the project. The `carried` packages, which no index has, are among the files. In the jail, `guest`
+lays `links` and `stand_ins`, and runs the steps. The declared outputs return, and Snakemake checks them
+as after a local job.
 
 Invariants:
 

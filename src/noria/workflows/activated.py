@@ -6,17 +6,20 @@ import hashlib
 import os
 import shutil
 from collections.abc import Iterable
-from importlib.metadata import PathDistribution
+from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from noria.native.client.conda.option import CondaLocks, source_of
 from noria.native.client.conda.recipes import EXPLICIT, PIP_PIN
+from noria.native.conda.locks import WHEELS
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.system import is_linux
-from noria.primitives.voice import tell
 from noria.work.distributions import normalised
+from noria.workflows.carried import CarriedPackages, LocalPackage, pack, packages_in
 from noria.workflows.errors import RuleRefused
 from noria.workflows.listing import STATE
 
@@ -30,6 +33,39 @@ class _Record(msgspec.Struct, frozen=True):
     files: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class JobEnvironment:
+    """The `file` from which miners install an environment, and its `prefix` if this machine has it."""
+
+    file: Path
+    prefix: Path | None = None
+
+    def carried(self, *, is_local: bool) -> CarriedPackages | None:
+        """Return the prefix's packages that the lock lacks. Raise `RuleRefused` or `InvalidOption`."""
+        if self.prefix is None:
+            return None
+        # A local rule may install a package anew during the run.
+        times = tuple(site.stat().st_mtime_ns for site in _sites(self.prefix))
+        return _carried(self.file, self.prefix, times, is_local=is_local)
+
+
+@cache
+def _carried(file: Path, prefix: Path, _times: tuple[int, ...], *, is_local: bool) -> CarriedPackages | None:
+    if not (added := _added(prefix, _records(prefix))):
+        return None
+    locks = CondaLocks(is_local=is_local)
+    lines = (line for line in locks.environment(source_of(file)).lock if line.startswith(WHEELS))
+    wheels = {_release(line.removeprefix(WHEELS)) for line in lines}
+    lacking = [one for one in added if one.is_direct or _release(one.metadata.stem) not in wheels]
+    return pack(lacking, locks.subdir, is_user_base=True)
+
+
+def _release(stem: str) -> tuple[str, ...]:
+    """Return the name and the version with which the name of a wheel or of its metadata begins."""
+    name, *rest = stem.split("-")
+    return normalised(name), *rest[:1]
+
+
 def activated_with(programs: Iterable[str]) -> Path | None:
     """Return the activated environment's folder if this machine starts one of the `programs` from there."""
     prefix = os.environ.get("CONDA_PREFIX")
@@ -41,37 +77,45 @@ def activated_with(programs: Iterable[str]) -> Path | None:
 
 def pin_file_of(prefix: Path) -> Path:
     """Write an explicit lock of the packages in an environment's folder, or raise `RuleRefused`."""
+    records = _records(prefix)
+    lines = sorted(f"{record.url}#{record.sha256 or record.md5 or ''}\n" for record in records.values())
+    releases = (one.metadata.stem.split("-")[:2] for one in _added(prefix, records) if not one.is_direct)
+    lines += [f"{PIP_PIN}{'=='.join(release)}\n" for release in releases]
+    return lasting_copy("pin.txt", "".join([f"{EXPLICIT}\n", *lines]).encode())
+
+
+def _records(prefix: Path) -> dict[Path, _Record]:
     remedy = "give --noria-conda an environment.yml"
     try:
-        records = [
-            msgspec.json.decode(one.read_bytes(), type=_Record) for one in prefix.glob(f"{RECORDS}/*.json")
-        ]
+        paths = prefix.glob(f"{RECORDS}/*.json")
+        records = {path: msgspec.json.decode(path.read_bytes(), type=_Record) for path in paths}
     except (OSError, msgspec.MsgspecError) as error:
         raise RuleRefused(f"the environment {prefix} has an unusable record ({error}): {remedy}") from error
     if not records:
         raise RuleRefused(f"the folder {prefix} holds no conda packages: {remedy}")
-    lines = sorted(f"{record.url}#{record.sha256 or record.md5 or ''}\n" for record in records)
-    lines += [f"{PIP_PIN}{pin}\n" for pin in _pip_pins(prefix, records)]
-    return lasting_copy("pin.txt", "".join([f"{EXPLICIT}\n", *lines]).encode())
+    return records
 
 
-def _pip_pins(prefix: Path, records: Iterable[_Record]) -> list[str]:
-    """Return the packages that pip or its like has added from an index."""
+def _sites(prefix: Path) -> list[Path]:
+    return sorted({one.resolve() for one in prefix.glob("lib/python*/site-packages")})
+
+
+def _added(prefix: Path, records: dict[Path, _Record]) -> list[LocalPackage]:
+    """Return the packages that pip or its like has added."""
     # Some of conda's own packages name pip as their installer.
-    condas = {Path(file).parent.name for one in records for file in one.files if file.endswith("/METADATA")}
-    pins = []
-    for folder in sorted({one.resolve() for one in prefix.glob("lib/python*/site-packages/*.dist-info")}):
-        found = PathDistribution(folder)
-        name, _, version = folder.stem.partition("-")
-        is_condas = folder.name in condas or "conda" in (found.read_text("INSTALLER") or "conda")
-        # The index's package of Noria's name is a stranger's, and jobs do not need ours.
-        if is_condas or normalised(name) == "noria":
-            continue
-        if (folder / "direct_url.json").exists():
-            tell(f"{prefix}: miners do not get {name}, which is from a URL or a folder: send its code")
-        else:
-            pins.append(f"{name}=={version}")
-    return pins
+    marks = ("/METADATA", "/PKG-INFO")
+    files = ((file, path) for path, one in records.items() for file in one.files if file.endswith(marks))
+    condas = {Path(file).parent.name: path.stat().st_mtime for file, path in files}
+    added = []
+    for package in (one for site in _sites(prefix) for one in packages_in(site)):
+        usual = "conda" if package.metadata.suffix == ".dist-info" else "pip"
+        origin = package.metadata / "direct_url.json"
+        # The user may have installed the same version from a folder or a repository over conda's copy.
+        installed = origin.stat().st_mtime if origin.exists() else 0
+        is_condas = package.project is None and installed <= condas.get(package.metadata.name, -1)
+        if not is_condas and "conda" not in (package.distribution.read_text("INSTALLER") or usual):
+            added.append(package)
+    return added
 
 
 def lasting_copy(name: str, content: bytes) -> Path:

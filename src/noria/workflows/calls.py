@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Collection
-from dataclasses import dataclass, replace
-from functools import partial
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,7 +14,10 @@ from snakemake.io import is_flagged
 
 from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.native.calls import KEPT_PATHS_MAX
+from noria.native.client.conda.option import CondaLocks
 from noria.native.jail.folder import TOP
+from noria.workflows.activated import JobEnvironment
+from noria.workflows.carried import CarriedPackages, LocalPackage, files_below, pack
 from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
 from noria.workflows.graph import WorkflowFiles
@@ -47,6 +50,7 @@ class JobCall:
     `guessed` has the undeclared paths that it gets because its code names them, and `sent` all that it gets.
     `words` may be the names of other files. `turn` is that of `UndeclaredFiles` when the call was planned.
     Miners have made its `intermediate` inputs, so it may also change or remove them.
+    The `carried` packages are among its files.
     """
 
     options: dict[str, Any]
@@ -57,14 +61,7 @@ class JobCall:
     words: set[str]
     turn: int
     intermediate: set[str]
-
-    def within(self, environment: Path | None) -> JobCall:
-        """Return the call with an `environment`, unless it has its own."""
-        if environment is None or self.order["has_conda"]:
-            return self
-        order = self.order.copy()
-        order["has_conda"] = True
-        return replace(self, options=self.options | {"conda": environment}, order=order)
+    carried: list[CarriedPackages]
 
 
 def members_of(job: Any) -> list[Any]:
@@ -85,7 +82,11 @@ class CallPlanner:
         shared: Collection[str],
         without: Collection[str],
         undeclared: UndeclaredFiles,
+        packages: Sequence[LocalPackage],
     ) -> None:
+        self._is_local = dag.workflow.executor_settings.local
+        subdir = CondaLocks(is_local=self._is_local).subdir
+        self._own_packages = cache(partial(pack, packages, subdir, is_user_base=False))
         self._without = {normal_name(Path(name).expanduser()) for name in without}
         self._settings = home_settings(self._without)
         # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
@@ -104,17 +105,24 @@ class CallPlanner:
         started = dag.workflow.start_time.timestamp()
         self.sources = ProjectSources(self.files.is_written, started, self._without)
 
-    def plan(self, job: Any, limits: dict[str, Any]) -> JobCall:
-        """Return a job's call with the options `limits`, or raise `RuleRefused`."""
+    def plan(self, job: Any, limits: dict[str, Any], common: JobEnvironment | None) -> JobCall:
+        """Return a job's call, in the `common` environment unless it has its own. Raise `RuleRefused`."""
         members = members_of(job)
         planned = {one: plan_step(one) for one in members}
         environments = set(map(environment_file, members))
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
-        environment = environments.pop()
-        # Conda has chosen its packages for this machine, which may have no GPU.
-        if environment is not None and not limits["gpus"]:
-            environment = as_created(self._dag, members[0].conda_env_spec, environment)
+        environment = common
+        if file := environments.pop():
+            environment = as_created(
+                self._dag, members[0].conda_env_spec, file, has_gpus=bool(limits["gpus"])
+            )
+        base = environment.carried(is_local=self._is_local) if environment else None
+        is_apart = all(
+            one.is_shell if environment and not file else file and not one.is_run for one in members
+        )
+        own = None if is_apart else self._own_packages()
+        carried = [one for one in (base, own) if one]
         for one in members:
             # The record of the outputs must not show an edit that is made while the job runs.
             environment_hash(one)
@@ -139,6 +147,8 @@ class CallPlanner:
         sent = inputs | sendable(named, lambda name: name not in products and is_steady(name))
         wanted = (name for name in missed - products if name in named.outside or Path(name).is_file())
         sent |= set(filter(is_steady, wanted))
+        editable = _editable_names(carried, is_steady)
+        sent |= editable
         listing = self._listing(named, sent, products)
         declared = self._behind_links(listing, inputs)
         if edited := self._undeclared.outdated(inputs | declared | self._shared):
@@ -168,12 +178,18 @@ class CallPlanner:
             expected=sorted(expected),
             collation=self._collation,
             has_conda=environment is not None,
+            user_base=str(base.folder) if base else "",
+            own_packages=str(own.folder) if own else "",
         )
         moved = {name for name in sent if name.partition("/")[0] in RESERVED}
         logs = [normal_name(file) for one in members for file in one.log]
+        hidden = {*(str(one.folder) for one in carried), *filter(is_hidden, editable)}
         options = limits | {
-            "conda": environment,
-            "files": [self._entry(name) for name in sorted(sent - moved)],
+            "conda": environment and environment.file,
+            "files": [
+                WHOLE + name if name in hidden else self._entry(name)
+                for name in sorted((sent - moved) | hidden)
+            ],
             "outputs": [*map(output_name, outputs), *logs, f"{carrier}/"],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
@@ -182,7 +198,17 @@ class CallPlanner:
         words = named.words | named.outside | stems
         arrivals = [(name, Path(name)) for name in sorted(moved)]
         intermediate = set(filter(self.files.is_intermediate, declared))
-        return JobCall(options, order, arrivals, guessed, sent | self._shared, words, turn, intermediate)
+        return JobCall(
+            options,
+            order,
+            arrivals,
+            guessed - editable,
+            sent | self._shared,
+            words,
+            turn,
+            intermediate,
+            carried,
+        )
 
     def learn(self, job: Any, call: JobCall, missed: Missed) -> bool:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
@@ -225,6 +251,17 @@ class CallPlanner:
         is_whole &= not (self.files.is_made(name) and Path(name).is_symlink())
         # The dot keeps a name such as ``~a`` or ``hf://a`` literal.
         return WHOLE + name if is_whole else os.path.join(".", name)  # noqa: PTH118
+
+
+def _editable_names(carried: list[CarriedPackages], is_steady: Callable[[str], bool]) -> set[str]:
+    """Return the paths to send for the sources of editable packages."""
+    names = set()
+    for path in (path for one in carried for path in one.sources):
+        name = normal_name(path)
+        # A hidden folder, such as pip's clone in an environment, could only go with its hidden files.
+        is_sendable = is_steady(name) and not is_hidden(name)
+        names |= {name} if is_sendable else set(filter(is_steady, map(normal_name, files_below([path]))))
+    return names
 
 
 def _with_real_names(names: set[str]) -> set[str]:

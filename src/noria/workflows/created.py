@@ -2,44 +2,84 @@
 
 from __future__ import annotations
 
+import shlex
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from snakemake.logging import logger
 
 from noria.native.client.conda.option import CondaLocks
-from noria.native.client.conda.pip_section import requirements_of
+from noria.native.client.conda.pip_section import DirectRequirement, requirements_of
+from noria.native.client.conda.pip_solving import NoWheels
 from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.native.conda.channels import own_channels, public_url
-from noria.workflows.activated import pin_file_of
+from noria.primitives.system import is_linux
+from noria.workflows.activated import JobEnvironment, pin_file_of
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import normal_name
 from noria.workflows.reruns import MinersEnvironment
+from noria.workflows.software import environment_file
+
+CREATE: Final = (
+    "Jobs get such a package as files once the environment exists on this machine: run `snakemake --sdm "
+    "conda --conda-create-envs-only{options}` with your other options, and then this again"
+)
+ACTIVATE: Final = (
+    "Jobs get such a package as files once the environment exists on this machine: create it with conda, and "
+    "give its folder to --noria-conda"
+)
+UNUSABLE: Final = "Miners cannot have a copy of the environment that Snakemake creates here, because {reason}"
+
+
+def as_created(dag: Any, spec: Any, file: Path, *, has_gpus: bool) -> JobEnvironment:
+    """Return that environment if miners can have the same, and otherwise the `file`."""
+    found = _created(dag, spec, file, has_gpus=has_gpus)
+    return found if isinstance(found, JobEnvironment) else JobEnvironment(file)
+
+
+def remedy_for(error: BaseException, job: Any, *, has_gpus: bool) -> str:
+    """Say how a job gets the package for which its environment is refused; nothing after other errors."""
+    if not isinstance(error.__context__, DirectRequirement | NoWheels):
+        return ""
+    if (file := environment_file(job)) is None:
+        return ACTIVATE
+    found = _created(job.dag, job.conda_env_spec, file, has_gpus=has_gpus)
+    return found if isinstance(found, str) else ""
 
 
 @cache
-def as_created(dag: Any, spec: Any, file: Path) -> Path:
-    """Return a pin file of that environment if miners can have the same, and otherwise the `file`."""
+def _created(dag: Any, spec: Any, file: Path, *, has_gpus: bool) -> JobEnvironment | str:
+    """Return the created environment, or say why there is none for miners."""
+    if has_gpus:
+        return UNUSABLE.format(reason="conda chooses its packages for this machine, which may have no GPU")
+    if not is_linux():
+        return UNUSABLE.format(reason="this machine does not run Linux")
     prefix = Path(MinersEnvironment(dag.workflow, env_file=spec.file).address)
     done = prefix.with_suffix(".env_setup_done")
+    folder = dag.workflow.deployment_settings.conda_prefix
+    create = CREATE.format(options=f" --conda-prefix {shlex.quote(str(folder))}" if folder else "")
     if not done.exists():
-        return file
+        return create
     subdir = CondaLocks(is_local=dag.workflow.executor_settings.local).subdir
     try:
         recipe = recipe_of_text(read_text(file), subdir)
-        # A file that asks pip for a URL or a folder must still be refused.
-        _, included = requirements_of(recipe.pip, file.parent)
+        # A file that chooses another index must still be refused, since ours may give a stranger's package.
+        _, included = requirements_of(recipe.pip, file.parent, direct=[])
         # Snakemake keeps an environment although a file of -r has changed.
         if any((file.parent / name).stat().st_mtime > done.stat().st_mtime for name, _ in included):
-            return file
+            return f"{create}. First delete {normal_name(prefix)} and {done.name}, which are outdated"
         pins = pin_file_of(prefix)
         urls = recipe_of_text(pins.read_text(), subdir).specs
-    except (RecipeError, RuleRefused):
-        return file
+    except RecipeError as error:
+        return UNUSABLE.format(reason=f"its file {error}")
+    except RuleRefused as error:
+        return UNUSABLE.format(reason=error)
     channels = [own_channels().get(name, public_url(name)) for name in (*recipe.channels, "conda-forge")]
     folders = tuple(f"{channel}/{folder}/" for channel in channels for folder in (subdir, "noarch"))
-    if recipe.is_explicit or recipe.variables or not all(url.startswith(folders) for url in urls):
-        return file
+    if recipe.is_explicit or recipe.variables:
+        return UNUSABLE.format(reason="its file is a pin file, or sets variables")
+    if not all(url.startswith(folders) for url in urls):
+        return UNUSABLE.format(reason="it has packages of other channels or for another processor")
     logger.info(f"noria: jobs with {normal_name(file)} get exactly the packages of {normal_name(prefix)}")
-    return pins
+    return JobEnvironment(pins, prefix)

@@ -23,8 +23,9 @@ from noria.native.jail.worker import LOST
 from noria.primitives.errors import Error
 from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
-from noria.workflows.activated import activated_with, pin_file_of
+from noria.workflows.activated import JobEnvironment, activated_with, pin_file_of
 from noria.workflows.calls import CallPlanner, JobCall, members_of
+from noria.workflows.created import remedy_for
 from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import run_job, some
 from noria.workflows.limits import JobLimits
@@ -61,6 +62,7 @@ SLOW: Final = (
 )
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 SOURCES: Final = "every job gets the project's small source files: {names}"
+CARRIED: Final = "no index gives miners your {names}, so jobs get the files of your installation"
 VARIABLES: Final = "every job gets these of your variables: {names}"
 ACTIVATED: Final = (
     "a machine lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
@@ -99,13 +101,16 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         except RuleRefused as error:
             raise WorkflowError(f"Noria cannot start: {error}") from error
         common_hash()
-        self._activated: dict[str, Path] = {}
-        """The activated environment's pin file for each rule that has missed one of its programs."""
+        self._activated: dict[str, JobEnvironment] = {}
+        """The activated environment for each rule that has missed one of its programs."""
         self._undeclared = UndeclaredFiles()
         declared = {*self._secrets, *locale_variables()}
         shared = _listed(workflow.executor_settings.files)
         without = _listed(workflow.executor_settings.without)
-        self._planner = CallPlanner(self.dag, declared, shared, without, self._undeclared)
+        self._packages = imported_packages(workflow, _listed(workflow.executor_settings.packages))
+        self._planner = CallPlanner(
+            self.dag, declared, shared, without, self._undeclared, self._packages.carried
+        )
         self._native: NativeExecutor | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
@@ -151,7 +156,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if self._native is None:
             try:
                 with lines_to(lambda line: self.logger.info(f"noria: {line}")):
-                    self._native = _open(self.workflow, self._secrets)
+                    self._native = _open(self.workflow, self._secrets, self._packages.installed)
             except (Error, OSError, ValueError) as error:
                 raise WorkflowError(f"Noria cannot start: {error}") from error
             if names := ", ".join(map(repr, sorted(self._guessed))):
@@ -166,15 +171,20 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def _start(self, info: SubmittedJobInfo) -> None:
         """Make a job's first call, or a repeat."""
         job = info.job
+        limits: dict[str, Any] = {}
         try:
             self.workflow.async_run(clear_products(members_of(job)))
             # After a crash, Snakemake then distrusts any output that has already arrived.
             job.register()
-            call = self._planner.plan(job, self._limits.fit(job))
+            limits = self._limits.fit(job)
+            call = self._planner.plan(job, limits, self._common or self._activated.get(job.name))
             self._announce(job.name, call.guessed)
-            self._submit(info, call.within(self._common or self._activated.get(job.name)))
+            for one in call.carried:
+                self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
+            self._submit(info, call)
         except Exception as error:
-            self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}")
+            remedy = remedy_for(error, members_of(job)[0], has_gpus=bool(limits.get("gpus")))
+            self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}\n{remedy}".strip())
             return
         if (count := len(call.order["listing"])) > SLOW_ENTRIES:
             self._warn_once("", SLOW.format(count=count))
@@ -204,7 +214,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._warn_once(str(prefix), ACTIVATED.format(names=some(programs), prefix=prefix))
         try:
             if job.name not in self._activated:
-                self._activated[job.name] = pin_file_of(prefix)
+                self._activated[job.name] = JobEnvironment(pin_file_of(prefix), prefix)
         except (RuleRefused, OSError) as refusal:
             self.logger.error(printable(f"Noria cannot use the activated environment: {refusal}"))
             return False
@@ -289,11 +299,11 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self.report_job_error(info)
 
 
-def _open(workflow: Any, secrets: dict[str, str]) -> NativeExecutor:
+def _open(workflow: Any, secrets: dict[str, str], packages: list[str]) -> NativeExecutor:
     settings = workflow.executor_settings
     options: dict[str, Any] = {
         "files": _listed(settings.files),
-        "packages": [*imported_packages(workflow), *_listed(settings.packages)],
+        "packages": packages,
         "connect": _listed(settings.connect) or None,
         "env": {name: value for name, value in locale_variables().items() if name not in secrets},
         "secrets": secrets,

@@ -212,6 +212,15 @@ def _variables(order: JobOrder) -> dict[str, str]:
     variables.pop("PYTHONHASHSEED", None)
     # Without a zone, R looks for the machine's, and warns.
     variables = {"TZ": "UTC"} | order["variables"] | variables
+    if own := order["own_packages"]:
+        _prepend(variables, "PYTHONPATH", f"{own}/site-packages")
+        if not order["has_conda"]:
+            _prepend(variables, "PATH", f"{own}/bin")
+    if base := order["user_base"]:
+        # Unlike PYTHONPATH, this reaches only the environment's version of Python, and rules do not set it.
+        variables["PYTHONUSERBASE"] = os.path.abspath(base)
+        variables.pop("PYTHONNOUSERSITE", None)
+        _prepend(variables, "PATH", f"{base}/bin")
     variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
     variables[PYTHON_VARIABLE] = sys.executable
     variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
@@ -223,6 +232,10 @@ def _variables(order: JobOrder) -> dict[str, str]:
         if os.access(python, os.X_OK):
             variables[PYTHON_VARIABLE] = python
     return variables
+
+
+def _prepend(variables: dict[str, str], name: str, folder: str) -> None:
+    variables[name] = ":".join(filter(None, [os.path.abspath(folder), variables.get(name)]))
 
 
 def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure]]:

@@ -98,6 +98,8 @@ class JobOrder(TypedDict):
         The locale by which the user's programs sort; empty if they sort by code points.
     has_conda
         Whether the call has a conda environment.
+    user_base, own_packages
+        The folders with the carried packages of that environment, and of the one that runs Snakemake, if any.
     """
 
     layers: list[list[RuleStep]]
@@ -113,3 +115,5 @@ class JobOrder(TypedDict):
     expected: list[str]
     collation: str
     has_conda: bool
+    user_base: str
+    own_packages: str

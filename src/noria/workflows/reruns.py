@@ -73,17 +73,19 @@ def choose_common(setting: str | None) -> None:
 def common_hash() -> str:
     """Return the hash that this file had when the run first asked for it; nothing without one."""
     try:
-        file = common_environment(_COMMON[0])
+        common = common_environment(_COMMON[0])
     except RuleRefused:
         # The executor refuses to start, and says why.
         return ""
-    return hashlib.sha256(file.read_bytes()).hexdigest() + _included_hash(file) if file else ""
+    return (
+        hashlib.sha256(common.file.read_bytes()).hexdigest() + _included_hash(common.file) if common else ""
+    )
 
 
 def _included_hash(file: Path) -> str:
     try:
         recipe = recipe_of_text(read_text(file), SUBDIRS["x86_64"])
-        _, included = requirements_of(recipe.pip, file.parent)
+        _, included = requirements_of(recipe.pip, file.parent, direct=[])
     except RecipeError:
         # A job that needs the file says why it is refused.
         return "unusable"

@@ -57,8 +57,9 @@ else
 fi
 """
 RUNNER: Final = f"""\
-import pickle, sys
-sys.path.extend({PACKAGE_FOLDERS})
+import pickle, site, sys
+for folder in {PACKAGE_FOLDERS}:
+    site.addsitedir(folder)
 with open(sys.argv[1], "rb") as file:
     sys.path[:0] = pickle.load(file)
     function, arguments, variables, (executable, prefix, suffix) = pickle.load(file)

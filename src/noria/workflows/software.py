@@ -7,21 +7,27 @@ import locale
 import os
 import re
 import shutil
+import sys
 import sysconfig
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any, Final
 
+from packaging.requirements import Requirement
 from snakemake.deployment.conda import CondaEnvFileSpec
 from snakemake.sourcecache import LocalSourceFile
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
+from noria.native.calls import PLATFORMS, SENT
 from noria.native.client.conda.option import CondaLocks, lock_path
 from noria.native.client.conda.recipes import EXPLICIT
 from noria.native.client.conda.solving import SolveTarget
-from noria.native.client.dependencies.installed import providers
-from noria.workflows.activated import lasting_copy, pin_file_of
+from noria.native.client.dependencies.installed import PackageOrigin, installed_in, providers
+from noria.work.distributions import applies, declared_by, normalised, parse
+from noria.workflows.activated import JobEnvironment, lasting_copy, pin_file_of
+from noria.workflows.carried import NO_SOURCES, LocalPackage, files_below, packages_in
 from noria.workflows.errors import RuleRefused
 from noria.workflows.imports import imported_names
 from noria.workflows.inputs import DOCUMENT_SUFFIXES, normal_name, read_code, strings_in, words_of
@@ -44,6 +50,14 @@ SETTINGS: Final = (
     ".jq",
 )
 """The files in the home folder that common programs read unasked, and that can change their results."""
+
+
+@dataclass(frozen=True, slots=True)
+class OwnPackages:
+    """The packages beside Snakemake that jobs need: the `installed` for ``packages=``, and the `carried`."""
+
+    installed: list[str]
+    carried: list[LocalPackage]
 
 
 def home_settings(without: Collection[str]) -> dict[str, int]:
@@ -76,7 +90,7 @@ def environment_file(job: Any) -> Path | None:
     return lasting_copy(file.get_filename(), Path(cache.get_path(file)).read_bytes())
 
 
-def common_environment(setting: str | None) -> Path | None:
+def common_environment(setting: str | None) -> JobEnvironment | None:
     """Return the file for rules without an environment. The setting is a file, or an environment's folder."""
     if not setting:
         return None
@@ -84,9 +98,9 @@ def common_environment(setting: str | None) -> Path | None:
     if not path.exists():
         raise RuleRefused(f"--noria-conda names {setting!r}, which does not exist: name an environment.yml")
     if path.is_dir():
-        return pin_file_of(path)
+        return JobEnvironment(pin_file_of(path), path)
     pins = path.with_suffix(PIN_SUFFIX)
-    return pins if pins.exists() else path
+    return JobEnvironment(pins if pins.exists() else path)
 
 
 def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
@@ -101,8 +115,8 @@ def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
     )
 
 
-def imported_packages(workflow: Any) -> list[str]:
-    """Return the installed modules that the workflow's rules may import, or whose programs they may start."""
+def imported_packages(workflow: Any, named: Iterable[str] = ()) -> OwnPackages:
+    """Return the packages that the rules may import, whose programs they may start, or that are `named`."""
     names: set[str] = set()
     sources: list[Path] = []
     texts: list[str] = []
@@ -125,8 +139,108 @@ def imported_packages(workflow: Any) -> list[str]:
     if any(source.suffix in DOCUMENT_SUFFIXES for source in sources):
         names.update(JUPYTER)
     names |= imported_names(sources)
-    modules = {name for name in names if providers(name)}
-    return sorted((modules | _packages_with_programs(texts)) - {"noria"})
+    search = _PackageSearch(named)
+    search.add_modules(names)
+    for name in _packages_with_programs(texts):
+        search.add_requirement(Requirement(name))
+    search.add_words({word for text in texts for word in words_of(text)})
+    return OwnPackages(sorted(search.installed), [search.local[name] for name in sorted(search.carried)])
+
+
+class _PackageSearch:
+    """Follows imports and requirements through the `local` packages, which no index is likely to have.
+
+    It begins with the entries of ``--noria-packages``. A pin there lets miners install any package.
+    """
+
+    def __init__(self, named: Iterable[str]) -> None:
+        self.installed: set[str] = set()
+        self.carried: set[str] = set()
+        self._seen: set[str] = set()
+        sites = [Path(one) for one in reversed(sys.path) if one.endswith("-packages")]
+        self._present = {one.name: one for site in sites for one in packages_in(site)}
+        self._known = {one.name: one for site in sites for one in installed_in(str(site))}
+        words = list(named)
+        sent = {normalised(word.removesuffix(SENT).strip()) for word in words if word.endswith(SENT)}
+        pins = (word.rpartition("@")[2].strip() for word in words if "==" in word)
+        pinned = {normalised(re.split(r"[ =\[]", pin)[0]) for pin in pins}
+        self.local = {
+            name: one
+            for name, one in self._present.items()
+            if name not in pinned and (name in sent or self._lacks_wheel(one))
+        }
+        self._modules = {name: self._modules_of(one) for name, one in self.local.items()}
+        for word in words:
+            wanted = parse(word.removesuffix(SENT).strip())
+            if wanted and normalised(wanted.name) in self.local:
+                self.add_requirement(wanted)
+            elif not self._add_owners(word.removesuffix(SENT).strip()):
+                self.installed.add(word)
+
+    def add_modules(self, names: Iterable[str]) -> None:
+        """Add the packages that have some top-level modules."""
+        for name in names:
+            if name != "noria" and not self._add_owners(name) and providers(name):
+                self.installed.add(name)
+
+    def add_words(self, words: set[str]) -> None:
+        """Add the local packages whose programs or modules a shell's text names, as in ``python -c``."""
+        has_python = any("python" in word for word in words)
+        tops = {word.partition(".")[0] for word in words if has_python}
+        for name, package in self.local.items():
+            programs = package.distribution.entry_points.select(group="console_scripts").names
+            if programs & words or self._modules[name] & tops:
+                self.add_requirement(Requirement(name))
+
+    def add_requirement(self, wanted: Requirement) -> None:
+        """Add a package if this machine has it. The executor follows those that miners install."""
+        name = normalised(wanted.name)
+        entry = f"{name}[{','.join(sorted(wanted.extras))}]" if wanted.extras else name
+        if entry in self._seen or name == "noria":
+            return
+        self._seen.add(entry)
+        if name not in self.local and name in self._known and self._known[name].modules:
+            self.installed.add(entry)
+        elif package := self._present.get(name):
+            for each in declared_by(package.distribution):
+                if applies(each, wanted.extras, PLATFORMS):
+                    self.add_requirement(each)
+            if name in self.local and name not in self.carried:
+                self.carried.add(name)
+                self.add_modules(imported_names(_code_of(package)))
+
+    def _add_owners(self, module: str) -> bool:
+        owners = [name for name, modules in self._modules.items() if module in modules]
+        for name in owners:
+            self.add_requirement(Requirement(name))
+        # Packages of both kinds may share a namespace.
+        if owners:
+            self.installed |= {one.name for one in providers(module) if one.pin} - self.local.keys()
+        return bool(owners)
+
+    def _lacks_wheel(self, package: LocalPackage) -> bool:
+        known = self._known.get(package.name)
+        if package.project is not None:
+            return True
+        if known is None or known.is_system or known.metadata != package.metadata:
+            return False
+        # PyPI refuses this tag, but conda's packages have it too.
+        is_built = "-linux_" in (package.distribution.read_text("WHEEL") or "")
+        is_condas = "conda" in (package.distribution.read_text("INSTALLER") or "conda")
+        return known.origin is PackageOrigin.SOURCE or (is_built and not is_condas and not known.has_label)
+
+    def _modules_of(self, package: LocalPackage) -> set[str]:
+        if package.project is None:
+            return set(self._known[package.name].modules) if package.name in self._known else set()
+        tops = (package.distribution.read_text("top_level.txt") or "").split()
+        return {*tops, *(path.name.partition(".")[0] for path in package.sources())}
+
+
+def _code_of(package: LocalPackage) -> list[Path]:
+    """Return a package's Python files, without its tests."""
+    tops = [(package.site, package.files()), *((one, files_below([one])) for one in package.sources())]
+    code = ((top, file) for top, files in tops for file in files if file.suffix == ".py")
+    return [file for top, file in code if NO_SOURCES.isdisjoint(os.path.relpath(file, top).split("/"))]
 
 
 def _packages_with_programs(texts: list[str]) -> set[str]:

@@ -28,10 +28,27 @@ _ARCHIVE: Final = re.compile(r".*\.(whl|zip|tar|tgz|tar\.(gz|bz2|xz))", re.IGNOR
 """Such a word is a valid name too, but pip takes it for a file."""
 
 
-def requirements_of(lines: Iterable[str], folder: Path) -> tuple[tuple[str, ...], IncludedFiles]:
-    """Return the requirements of a section in a file in `folder`, or raise `RecipeError`."""
+class DirectRequirement(RecipeError):
+    """A line names a URL, a repository or a local path."""
+
+
+def requirements_of(
+    lines: Iterable[str], folder: Path, direct: list[str] | None = None
+) -> tuple[tuple[str, ...], IncludedFiles]:
+    """Return the requirements of a section in a file in `folder`, or raise `RecipeError`.
+
+    If there is a list `direct`, it gets the lines that would raise `DirectRequirement`.
+    """
     included: list[tuple[str, str]] = []
-    requirements = tuple(dict.fromkeys(_expanded(lines, folder, Path(), included)))
+    found = []
+    for line in _expanded(lines, folder, Path(), included):
+        try:
+            found.append(_requirement(line))
+        except DirectRequirement:
+            if direct is None:
+                raise
+            direct.append(line)
+    requirements = tuple(dict.fromkeys(found))
     if len(requirements) > LOCK_LINES_MAX:
         raise RecipeError(f"has more than {LOCK_LINES_MAX} packages for pip: divide it between the calls")
     return requirements, tuple(included)
@@ -52,11 +69,11 @@ def _digest(text: str) -> str:
 def _expanded(
     lines: Iterable[str], folder: Path, within: Path, included: list[tuple[str, str]]
 ) -> Iterator[str]:
-    """Yield the requirements of a file that lies in the subfolder `within`."""
+    """Yield the lines of a file that lies in the subfolder `within`."""
     for line in filter(None, (re.sub(r"(^|\s)#.*", "", each).strip() for each in lines)):
         found = _INCLUDE.fullmatch(line)
         if found is None or "://" in line:
-            yield _requirement(line)
+            yield line
             continue
         if len(included) >= FILES_MAX:
             raise RecipeError(f"includes more than {FILES_MAX} files with -r, or one in itself: join them")
@@ -90,6 +107,9 @@ def _requirement(line: str) -> str:
             "miners install no URL, repository or local path, so name a release from the index or from "
             "conda, or send the code with the call's files"
         )
+        # A file from a URL could choose another index.
+        if not _INCLUDE.fullmatch(line):
+            raise DirectRequirement(f"has {shown(line)} for pip: {remedy}")
     else:
         remedy = 'write a requirement such as "tabulate==0.9.0"'
     raise RecipeError(f"has {shown(line)} for pip: {remedy}")

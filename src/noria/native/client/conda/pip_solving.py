@@ -95,16 +95,12 @@ class WheelSolver:
         return lines
 
     def exactly(self, pins: Sequence[str]) -> list[str]:
-        """Return a wheel for each pin that has one, and name the others."""
+        """Return a wheel for each pin that has one. A workflow's jobs get the others as files."""
         try:
             return list(map(self._line, self._compile(pins, {}, "--no-deps")))
         except NoWheels:
             if len(pins) > 1:
                 return [*self.exactly(pins[: len(pins) // 2]), *self.exactly(pins[len(pins) // 2 :])]
-        tell(
-            f"{self.clock.subject}: leaves out {pins[0]}, of which the index gives no wheel: install it with "
-            "conda, or correct pip's index or token and delete the lock"
-        )
         return []
 
     def _compile(
