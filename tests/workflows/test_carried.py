@@ -183,10 +183,25 @@ def test_miners_install_what_a_carried_package_requires_or_imports(tmp_path, mon
     assert [one.name for one in pinned.carried] == ["nested"]
 
 
+def test_the_imports_of_a_projects_main_module_count(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write(tmp_path, {"steps/count/__main__.py": "import iniconfig", "steps/other.py": "import pluggy"})
+    rule = SimpleNamespace(shellcmd="python -m steps.count", input=[], params=[])
+    workflow = SimpleNamespace(
+        rules=[rule],
+        is_local=lambda rule: False,
+        dag=SimpleNamespace(jobs=[]),
+        deployment_settings=SimpleNamespace(deployment_method=()),
+        executor_settings=SimpleNamespace(conda=None),
+    )
+    assert imported_packages(workflow).installed == ["iniconfig"]
+
+
 def test_a_changed_package_gets_another_folder_and_an_unfit_one_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     install(tmp_path, "built", {"built/fast.so": "old"})
     install(tmp_path, "noria", {})
+    install(tmp_path, "~uilt", {})
     [package] = packages_in(tmp_path / SITES)
 
     def folder(subdir=SUBDIR):

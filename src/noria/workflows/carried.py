@@ -149,7 +149,8 @@ def packages_in(site: Path) -> list[LocalPackage]:
         linked = (site / read_code(link).partition("\n")[0]).glob("*.egg-info")
         folders += [one for one in linked if normalised(one.stem) == normalised(link.stem)]
     found = (LocalPackage(site, folder) for folder in sorted(folders))
-    return [one for one in found if one.name != "noria"]
+    # An interrupted pip leaves folders that begin with a tilde.
+    return [one for one in found if one.name != "noria" and not one.name.startswith("~")]
 
 
 def files_below(paths: Sequence[Path]) -> Iterator[Path]:

@@ -31,7 +31,7 @@ def imported_names(sources: Iterable[Path]) -> set[str]:
         seen.add(path)
         for dotted in _imports(read_code(path)):
             names.add(dotted.partition(".")[0])
-            pending += _own_files(dotted, path)
+            pending += own_files(dotted, path)
     return set(filter(str.isidentifier, names))
 
 
@@ -44,7 +44,7 @@ def _imports(source: str) -> Iterator[str]:
                 yield f"{module}.{name}" if module else name
 
 
-def _own_files(dotted: str, importer: Path) -> list[Path]:
+def own_files(dotted: str, importer: Path) -> list[Path]:
     """Return the files that an import may run. Scripts often add any folder above them to `sys.path`."""
     project = Path.cwd()
     folders = {project, importer.parent, *(one for one in importer.parents if one.is_relative_to(project))}

@@ -29,10 +29,10 @@ from noria.work.distributions import applies, declared_by, normalised, parse
 from noria.workflows.activated import JobEnvironment, lasting_copy, pin_file_of
 from noria.workflows.carried import NO_SOURCES, LocalPackage, files_below, packages_in
 from noria.workflows.errors import RuleRefused
-from noria.workflows.imports import imported_names
+from noria.workflows.imports import imported_names, own_files
 from noria.workflows.inputs import DOCUMENT_SUFFIXES, normal_name, read_code, strings_in, words_of
 
-MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+(\w+)")
+MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+([\w.]+)")
 JUPYTER: Final = ("ipykernel", "nbconvert", "papermill")
 """Those of these that are installed run a notebook."""
 YAML_SUFFIXES: Final = [".yaml", ".yml"]
@@ -126,7 +126,9 @@ def imported_packages(workflow: Any, named: Iterable[str] = ()) -> OwnPackages:
         has_conda = uses_conda(workflow) and rule.conda_env
         if rule.shellcmd:
             if not workflow.executor_settings.conda and not has_conda:
-                names.update(MAIN_MODULE.findall(rule.shellcmd))
+                for module in MAIN_MODULE.findall(rule.shellcmd):
+                    names.add(module.partition(".")[0])
+                    sources += own_files(f"{module}.__main__", Path.cwd() / "main")
                 sources += _started_scripts(rule, workflow.dag)
                 texts += [rule.shellcmd, *strings_in(list(rule.params))]
         elif rule.wrapper or rule.notebook or str(rule.script).endswith(".py"):
