@@ -13,6 +13,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.inputs.returned_links import HOPS_MAX
 from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.orders import FOLDER, UNLISTED, Listed
 
@@ -27,8 +28,6 @@ STATE_MARKS: Final = (
     ("chain.json", "store/"),
 )
 """What the folders of a local network, of a miner or a group's member, and of a node contain."""
-HOPS_MAX: Final = 40
-"""Linux follows no longer chain of links."""
 
 
 @dataclass(slots=True)
