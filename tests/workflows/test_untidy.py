@@ -65,7 +65,7 @@ def test_undeclared_files_travel_both_ways(tmp_path):
     assert trees[1] == trees[0]
     assert "reports has changed 'results/lost-link' without declaring that" in done.stdout
     assert done.stdout.count("without declaring") == 1
-    assert not list(tmp_path.glob("2/.snakemake/noria/carried-*"))
+    assert not list(tmp_path.glob("2/.snakemake/noria/side-*"))
 
 
 class Job(SimpleNamespace):
@@ -92,11 +92,11 @@ def _take(undeclared, changes, *, text="new", turn=None, appended=()):
     """Take a report of some changes, as from a job whose code names all the harmful places."""
     files = _files(undeclared, Job(input=[], output=["results/out"], is_local=False))
     words = {"Snakefile", "workflow", "profiles", "envs", ".Rprofile", "venv", "data"}
-    _write({f"../carrier/{index}": text for index in range(len(changes))})
+    _write({f"../side_folder/{index}": text for index in range(len(changes))})
     rows = [change if isinstance(change, tuple) else (change, 3, 0o644, "") for change in changes]
     report = JobReport(measures=[], changes=rows, appended=list(appended), remoded={}, links={}, modes={})
     turn = undeclared.turn if turn is None else turn
-    return undeclared.take(report, Path("../carrier"), turn, set(), lambda name: files.may_write(name, words))
+    return undeclared.take(report, Path("../side_folder"), turn, set(), lambda name: files.may_write(name, words))
 
 
 def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
@@ -117,7 +117,7 @@ def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
         ("data", REMOVED, 0, ""),
     ]
     assert _take(UndeclaredFiles(), [*harmful, "results/a.csv"]).returned == {"results/a.csv"}
-    after = {name: one for name, one in tree_of(tmp_path).items() if "carrier" not in name}
+    after = {name: one for name, one in tree_of(tmp_path).items() if "side_folder" not in name}
     after = {name: one for name, one in after.items() if ".snakemake" not in name}
     assert after == before | {"own/results/a.csv": after["own/results/a.csv"]}
 

@@ -163,7 +163,7 @@ class CallPlanner:
         # This comes last, because a link that a miner has reported must not choose a file to send.
         growing = self._undeclared.amend(listing, products)
         sent |= self._sources_beside(sent)
-        carrier = f"{STATE}/carried-{secrets.token_hex(8)}"
+        side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
             listing=listing.rows,
@@ -171,7 +171,7 @@ class CallPlanner:
             detours=listing.detours,
             growing=growing,
             mount=TOP,
-            carrier=carrier,
+            side_folder=side_folder,
             settings=self._settings,
             variables=self.variables,
             umask=self._umask,
@@ -190,7 +190,7 @@ class CallPlanner:
                 WHOLE + name if name in hidden else self._entry(name)
                 for name in sorted((sent - moved) | hidden)
             ],
-            "outputs": [*map(output_name, outputs), *logs, f"{carrier}/"],
+            "outputs": [*map(output_name, outputs), *logs, f"{side_folder}/"],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
         # An index, or another file of the same name, usually lies beside a declared one.

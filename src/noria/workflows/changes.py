@@ -17,8 +17,8 @@ from noria.workflows.orders import FOLDER, REMOVED, Change
 OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
 """What programs write there is no result."""
 UNDECLARED_MAX: Final = 20_000
-CARRIED_MAX: Final = 4096
-CARRIED_BYTES_MAX: Final = 4 << 30
+PACKED_MAX: Final = 4096
+PACKED_BYTES_MAX: Final = 4 << 30
 """A quarter of what a call can return, so that litter leaves room for the outputs."""
 
 Versions: TypeAlias = dict[str, tuple[int, int]]
@@ -73,17 +73,17 @@ def changes_of(
     return changes
 
 
-def carry(changes: list[Change], former_sizes: Mapping[str, int], carrier: str) -> list[str]:
-    """Put the changed files into the `carrier`, the smallest first. Return those that have only grown."""
+def pack_changes(changes: list[Change], former_sizes: Mapping[str, int], side_folder: str) -> list[str]:
+    """Put the changed files into the `side_folder`, the smallest first. Return those that have only grown."""
     starts = {_real_name(name): size for name, size in former_sizes.items()}
     files = [(size, index, name) for index, (name, size, _, text) in enumerate(changes) if not text]
     files = [(size - starts.get(name, 0), index, name) for size, index, name in files if os.path.isfile(name)]
-    room = CARRIED_BYTES_MAX
-    for size, index, name in sorted(files)[:CARRIED_MAX]:
+    room = PACKED_BYTES_MAX
+    for size, index, name in sorted(files)[:PACKED_MAX]:
         room -= size
         if room >= 0:
             with suppress(PermissionError):
-                _pack(name, starts.get(name), f"{carrier}/{index}")
+                _pack(name, starts.get(name), f"{side_folder}/{index}")
     return [name for _, _, name in files if name in starts]
 
 

@@ -267,14 +267,14 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _take_undeclared(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
         """Return the undeclared files that a job has added to the project, and name those that it has not."""
-        carrier = Path(call.order["carrier"])
+        side_folder = Path(call.order["side_folder"])
         may_write = partial(self._planner.files.may_write, words=call.words)
         try:
             returned, lost, clashed = self._undeclared.take(
-                report, carrier, call.turn, call.intermediate, may_write
+                report, side_folder, call.turn, call.intermediate, may_write
             )
         finally:
-            shutil.rmtree(carrier, ignore_errors=True)
+            shutil.rmtree(side_folder, ignore_errors=True)
         self._warn_of(rule, {NOT_RETURNED: lost, CLASHED: clashed})
         return returned
 

@@ -16,7 +16,7 @@ from contextlib import chdir
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.changes import carry, changes_of, statuses, versions
+from noria.workflows.changes import changes_of, pack_changes, statuses, versions
 from noria.workflows.links import ProjectLinks
 from noria.workflows.orders import JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.shadows import unshadow, working_folder
@@ -93,7 +93,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     try:
         for step in steps:
             _prepare(step)
-        os.makedirs(order["carrier"])
+        os.makedirs(order["side_folder"])
         Path(NOT_FOUND).write_bytes(b"")
         # The jail itself leads a product such as /tmp/a.csv to its place.
         led = set(filter(os.path.islink, products))
@@ -122,7 +122,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     return {
         "measures": measures,
         "changes": changes,
-        "appended": carry(changes, stand_ins.appended(), order["carrier"]),
+        "appended": pack_changes(changes, stand_ins.appended(), order["side_folder"]),
         "remoded": dict(zip(links.names_of(remoded), remoded.values(), strict=True)),
         "links": new_links,
         "modes": _unusual_modes(made, order["umask"]),

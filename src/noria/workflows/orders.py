@@ -27,7 +27,7 @@ class JobReport(TypedDict):
     measures
         Those of each step.
     changes
-        The undeclared ones. The content of a file, if it returns, has its index as its name in the carrier.
+        The undeclared ones. The content of a file, if it returns, has its index as its name in the side_folder.
     appended
         The changed files of which only the new end is there.
     remoded
@@ -86,7 +86,7 @@ class JobOrder(TypedDict):
         The undeclared files of earlier jobs. A job may append to these without their content.
     mount
         A link to the highest folder above the project in which a job can write.
-    carrier
+    side_folder
         The folder in which the job's undeclared files return.
     settings
         The names and sizes of the user's files of settings, from the home folder.
@@ -108,7 +108,7 @@ class JobOrder(TypedDict):
     detours: dict[str, str]
     growing: list[str]
     mount: str
-    carrier: str
+    side_folder: str
     settings: dict[str, int]
     variables: dict[str, str]
     umask: int

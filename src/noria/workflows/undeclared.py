@@ -83,7 +83,7 @@ class UndeclaredFiles:
     def take(
         self,
         report: JobReport,
-        carrier: Path,
+        side_folder: Path,
         turn: int,
         intermediate: Set[str],
         may_write: Callable[[str], bool],
@@ -104,7 +104,7 @@ class UndeclaredFiles:
         ]
         # A folder can only be removed after its files.
         for name, index, (_, size, mode, text) in sorted(rows, reverse=True):
-            copy = carrier / str(index)
+            copy = side_folder / str(index)
             is_file = size >= 0 and not text and copy.is_file() and not copy.is_symlink()
             is_whole = is_file and name not in appended
             # This job has not seen that change, so one of the two would be missing from the file.
