@@ -164,7 +164,7 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
     for rule, reason in REASONS.items():
         assert f"{rule}: {reason}" in done.stdout.replace(" failed on Noria", ""), done.stdout
         assert not (folder / rule).exists()
-    assert "leaves_index has changed 'reads.bam.py' without declaring that" in done.stdout
+    assert "leaves_index has written, changed or removed 'reads.bam.py' without declaring that" in done.stdout
     assert "guesses may read these undeclared paths, so its machine gets them too: 'notes.txt'" in done.stdout
     assert "on stderr" in done.stdout
     assert "Traceback" not in done.stdout

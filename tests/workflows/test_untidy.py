@@ -10,7 +10,8 @@ import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only i
 
 from noria.workflows.graph import WorkflowFiles
 from noria.workflows.misses import REPEATS_MAX, MissedPaths, missed_by
-from noria.workflows.orders import FOLDER, REMOVED, JobReport
+from noria.workflows.orders import FOLDER, REMOVED
+from noria.workflows.side_files import SideFiles
 from noria.workflows.undeclared import UndeclaredFiles
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
@@ -49,6 +50,7 @@ FILES = {
 def _folder(tmp_path, monkeypatch):
     (tmp_path / "own").mkdir()
     monkeypatch.chdir(tmp_path / "own")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
 
 
 def test_undeclared_files_travel_both_ways(tmp_path):
@@ -63,13 +65,65 @@ def test_undeclared_files_travel_both_ways(tmp_path):
         folder.rename(tmp_path / str(len(trees)))
     assert trees[0].pop("results/lost-link")
     assert trees[1] == trees[0]
-    assert "reports has changed 'results/lost-link' without declaring that" in done.stdout
+    assert "reports has written, changed or removed 'results/lost-link' without declaring that" in done.stdout
     assert done.stdout.count("without declaring") == 1
     assert not list(tmp_path.glob("2/.snakemake/noria/side-*"))
 
 
+DETAILS = """
+    rule looks:
+        input: "out/tree", "out/flag1", "out/flag2"
+        output: "out/seen"
+        shell: "(find out -mtime +99 | sort; cat out/late; sort out/rows; git rev-parse HEAD) > {output}"
+    rule appends:
+        input: "out/tree"
+        output: touch("out/flag{n}")
+        shell: "echo {wildcards.n} >> out/rows; sleep 0.{wildcards.n}"
+    rule makes:
+        output: directory("out/tree")
+        run:
+            shell("mkdir {output}; mkdir -m 700 out/private; touch -d 2001-01-01 {output}/old out/old")
+            shell("echo {workflow.cores} > out/rows; chmod 444 out/old; echo new > out/earlier")
+            shell("(sleep 0.5; echo late > out/late) > /dev/null 2>&1 &")
+    rule odd:
+        output: touch("odd")
+        shell: "touch out/$'a\\\\r'.txt"
+    rule rewrites:
+        output: touch("rewrites")
+        shell: "echo new > table.csv"
+    rule reads_here:
+        input: "rewrites"
+        output: "reads_here"
+        localrule: True
+        shell: "cp table.csv {output}"
+    rule explains:
+        output: "explains"
+        shell: "echo the reason > out/tool.err; false"
+"""
+
+
+@pytest.mark.long
+def test_the_details_of_undeclared_files_return_or_fail_their_job(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, DETAILS, {"out/earlier": "old\n", "table.csv": "old\n"})
+    commit = (
+        "git init -q && git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; git rev-parse HEAD"
+    )
+    head = subprocess.check_output(commit, shell=True, cwd=folder, text=True, timeout=60)
+    words = "looks", "odd", "reads_here", "explains", "--keep-going", "--cores", "2", "--noria-files", ".git"
+    done = snakemake(folder, *words, *IN_JAIL)
+    assert (folder / "out/seen").exists(), done.stdout
+    assert (folder / "out/seen").read_text() == f"out/old\nout/tree/old\nlate\n1\n2\n2\n{head}"
+    assert [(folder / name).stat().st_mode & 0o777 for name in ("out/private", "out/old")] == [0o700, 0o444]
+    assert (folder / "out/earlier").read_text() == "new\n"
+    assert "odd failed on Noria: it writes 'out/a\\r.txt'" in done.stdout
+    assert "rewrites failed on Noria: it has rewritten 'table.csv'" in done.stdout
+    assert "out/tool.err:\n| the reason" in done.stdout
+
+
 class Job(SimpleNamespace):
     __hash__ = object.__hash__
+    is_norun = False
 
     def products(self):
         return self.output
@@ -77,7 +131,7 @@ class Job(SimpleNamespace):
 
 def _files(undeclared: UndeclaredFiles, *jobs: Job, **config: str) -> WorkflowFiles:
     rule = SimpleNamespace(is_producer=lambda name: name == "results/old-link")
-    workflow = SimpleNamespace(config=config, rules=[rule])
+    workflow = SimpleNamespace(config=config, rules=[rule], included=[], configfiles=[])
     dag = SimpleNamespace(jobs=jobs, workflow=workflow, needrun=lambda _: False)
     return WorkflowFiles(dag, undeclared)
 
@@ -90,13 +144,17 @@ def _write(files: dict[str, str]) -> None:
 
 def _take(undeclared, changes, *, text="new", turn=None, appended=()):
     """Take a report of some changes, as from a job whose code names all the harmful places."""
-    files = _files(undeclared, Job(input=[], output=["results/out"], is_local=False))
+    files = _files(
+        undeclared, Job(input=["data/raw.csv"], output=["results/out", "data/out"], is_local=False)
+    )
     words = {"Snakefile", "workflow", "profiles", "envs", ".Rprofile", "venv", "data"}
     _write({f"../side_folder/{index}": text for index in range(len(changes))})
     rows = [change if isinstance(change, tuple) else (change, 3, 0o644, "") for change in changes]
-    report = JobReport(measures=[], changes=rows, appended=list(appended), remoded={}, links={}, modes={})
+    report = {"changes": rows, "appended": list(appended), "remoded": {}, "times": {}}
     turn = undeclared.turn if turn is None else turn
-    return undeclared.take(report, Path("../side_folder"), turn, set(), lambda name: files.may_write(name, words))
+    taken = SideFiles(undeclared, report, turn, lambda name: files.right_to(name, words, set()))
+    taken.take(Path("../side_folder"))
+    return taken
 
 
 def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
@@ -123,14 +181,23 @@ def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
 
 
 def test_a_returned_file_is_replaced_until_the_user_edits_it():
-    _take(UndeclaredFiles(), ["results/a"])
-    assert _take(UndeclaredFiles(), ["results/a"], text="two").returned
-    assert Path("results/a").read_text() == "two"
-    Path("results/a").write_text("own")
-    os.utime("results/a", (1, 1))
-    for appended in [], ["results/a"]:
-        assert _take(UndeclaredFiles(), ["results/a"], appended=appended).lost == ["results/a"]
-    assert Path("results/a").read_text() == "own"
+    _take(UndeclaredFiles(), ["data/a"])
+    assert _take(UndeclaredFiles(), ["data/a"], text="two").returned
+    assert Path("data/a").read_text() == "two"
+    Path("data/a").write_text("own")
+    os.utime("data/a", (1, 1))
+    for appended in [], ["data/a"]:
+        assert _take(UndeclaredFiles(), ["data/a"], appended=appended).lost == ["data/a"]
+    assert Path("data/a").read_text() == "own"
+
+
+def test_an_old_result_is_replaced_through_the_backups(tmp_path):
+    _write({"results/a": "old", "results/b": "older", "results/tool": "true"})
+    Path("results/tool").chmod(0o755)
+    taken = _take(UndeclaredFiles(), ["results/a", ("results/b", REMOVED, 0, ""), "results/tool"])
+    assert (taken.returned, taken.stale) == ({"results/a"}, ["results/tool"])
+    assert sorted(path.name for path in Path("results").iterdir()) == ["a", "tool"]
+    assert sorted(path.read_text() for path in tmp_path.glob("state/**/results/*")) == ["old", "older"]
 
 
 def test_a_file_of_two_simultaneous_jobs_returns_only_if_they_agree():

@@ -125,7 +125,9 @@ def test_searches_changed_modes_large_inputs_and_shadows_are_as_on_this_machine(
         folder.rename(tmp_path / str(len(trees)))
     assert trees[1] == trees[0]
     assert "data/side-shallow" in trees[1]
-    assert "permits has changed 'data', 'kept', 'tool' without declaring that" in done.stdout
+    assert (
+        "permits has written, changed or removed 'data', 'kept', 'tool' without declaring that" in done.stdout
+    )
 
 
 def test_what_cannot_be_shown_fails_until_the_user_accepts_it(tmp_path):

@@ -103,7 +103,7 @@ class CallPlanner:
         self._collation = collation()
         self.files = WorkflowFiles(dag, undeclared)
         started = dag.workflow.start_time.timestamp()
-        self.sources = ProjectSources(self.files.is_written, started, self._without)
+        self.sources = ProjectSources(self._is_written, started, self._without)
 
     def plan(self, job: Any, limits: dict[str, Any], common: JobEnvironment | None) -> JobCall:
         """Return a job's call, in the `common` environment unless it has its own. Raise `RuleRefused`."""
@@ -183,7 +183,7 @@ class CallPlanner:
         )
         moved = {name for name in sent if name.partition("/")[0] in RESERVED}
         logs = [normal_name(file) for one in members for file in one.log]
-        hidden = {*(str(one.folder) for one in carried), *filter(is_hidden, editable)}
+        hidden = {*(str(one.folder) for one in carried), *filter(is_hidden, editable | self._shared)}
         options = limits | {
             "conda": environment and environment.file,
             "files": [
@@ -195,7 +195,7 @@ class CallPlanner:
         }
         # An index, or another file of the same name, usually lies beside a declared one.
         stems = {os.path.splitext(name)[0] for name in inputs | products}  # noqa: PTH122 - it never raises
-        words = named.words | named.outside | stems
+        words = named.words | stems
         arrivals = [(name, Path(name)) for name in sorted(moved)]
         intermediate = set(filter(self.files.is_intermediate, declared))
         return JobCall(
@@ -212,8 +212,14 @@ class CallPlanner:
 
     def learn(self, job: Any, call: JobCall, missed: Missed) -> bool:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
-        is_offered = partial(self.files.is_offered, words=call.words, tracked=self.sources.tracked or set())
+        words = call.words | set(call.order["expected"])
+        is_offered = partial(self.files.is_offered, words=words, tracked=self.sources.tracked or set())
         return self._missed.learn(job, missed, call.order, is_offered)
+
+    def _is_written(self, name: str) -> bool:
+        return (
+            self.files.is_written(name) or self.files.is_result(name) or self._undeclared.has_returned(name)
+        )
 
     def _sources_beside(self, sent: set[str]) -> set[str]:
         """Return the project's sources that a job does not get anyway."""

@@ -5,6 +5,8 @@ This module runs in the jail, with only the standard library.
 
 from __future__ import annotations
 
+import hashlib
+import mmap
 import os
 import shutil
 import stat
@@ -65,12 +67,29 @@ def changes_of(
             text = os.readlink(name) if os.path.islink(name) else ""
             changes.append((name, version[0], os.lstat(name).st_mode & 0o777, text))
     changes = [change for change in changes if not f"{change[0]}/".startswith(own)]
+    if odd := [name for name, _, _, text in changes if not (name + text).isprintable()]:
+        raise RuntimeError(
+            f"it writes {odd[0]!r:.200}, but a name with a control character or of another encoding than "
+            "UTF-8 cannot return: rename it, and check the line ends of your tables"
+        )
     if len(changes) > UNDECLARED_MAX:
         raise RuntimeError(
             f"it leaves over {UNDECLARED_MAX:,} undeclared files, which later rules miss: declare their "
             "folder as an output, or write them to $TMPDIR"
         )
     return changes
+
+
+def digests_of(names: Iterable[str]) -> dict[str, tuple[int, bytes]]:
+    """Return the size and the hash of some files."""
+    return {name: (os.path.getsize(name), _digest(name, os.path.getsize(name))) for name in names}
+
+
+def grown(digests: Mapping[str, tuple[int, bytes]]) -> dict[str, int]:
+    """Return the former sizes of those files that have only got a new end."""
+    longer = {name: one for name, one in digests.items() if os.path.isfile(name)}
+    longer = {name: one for name, one in longer.items() if os.path.getsize(name) > one[0]}
+    return {name: size for name, (size, digest) in longer.items() if _digest(name, size) == digest}
 
 
 def pack_changes(changes: list[Change], former_sizes: Mapping[str, int], side_folder: str) -> list[str]:
@@ -85,6 +104,11 @@ def pack_changes(changes: list[Change], former_sizes: Mapping[str, int], side_fo
             with suppress(PermissionError):
                 _pack(name, starts.get(name), f"{side_folder}/{index}")
     return [name for _, _, name in files if name in starts]
+
+
+def _digest(name: str, size: int) -> bytes:
+    with open(name, "rb") as file, mmap.mmap(file.fileno(), size, access=mmap.ACCESS_READ) as start:
+        return hashlib.sha256(start).digest()
 
 
 def _pack(name: str, start: int | None, place: str) -> None:

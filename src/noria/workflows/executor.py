@@ -15,7 +15,7 @@ from snakemake_interface_common.exceptions import WorkflowError
 from snakemake_interface_executor_plugins.executors.base import AbstractExecutor, SubmittedJobInfo
 from snakemake_interface_executor_plugins.settings import SharedFSUsage
 
-from noria.client.files.errors import FileNotSent, FileNotWritten
+from noria.client.files.errors import FileChanged, FileNotSent, FileNotWritten
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.future import NativeFuture
 from noria.native.client.job.installations import lines_to
@@ -28,6 +28,7 @@ from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.created import remedy_for
 from noria.workflows.errors import RuleRefused
 from noria.workflows.guest import run_job, some
+from noria.workflows.inputs import is_hidden, normal_name
 from noria.workflows.limits import JobLimits
 from noria.workflows.misses import missed_by
 from noria.workflows.orders import JobReport
@@ -39,8 +40,10 @@ from noria.workflows.results import (
     place_logs,
     reason_of,
     restore_details,
+    side_logs,
     write_benchmark,
 )
+from noria.workflows.side_files import SideFiles
 from noria.workflows.software import (
     common_environment,
     imported_packages,
@@ -48,7 +51,7 @@ from noria.workflows.software import (
     lock_note,
     uses_conda,
 )
-from noria.workflows.undeclared import UndeclaredFiles
+from noria.workflows.undeclared import UndeclaredFiles, key_of
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
@@ -69,12 +72,21 @@ ACTIVATED: Final = (
     "--noria-conda {prefix} to give them to all rules from the start"
 )
 NOT_RETURNED: Final = (
-    "{rule} has changed {names} without declaring that, and this change does not return: add the path to the "
-    "rule's output if you or another rule need it"
+    "{rule} has written, changed or removed {names} without declaring that, and this does not return. Only "
+    "new data does, in a folder of outputs or under a name that the code has. If you need the file, declare "
+    "it as an output"
 )
 CLASHED: Final = (
-    "{rule} and another job have written {names} at the same time, so it returns only if both agree: let "
-    "each job write its own file, especially if they append to it"
+    "{rule} and another job have written {names} at the same time. It is lost unless both agree, and lacks "
+    "lines if they append to it: let each job write its own file"
+)
+STALE: Final = (
+    "it has rewritten {names} without declaring that, so local rules would read the old version: delete "
+    "that, or declare it as an output"
+)
+NEVER_RETURNED: Final = (
+    "An earlier job's version of {names} has not returned: declare it as that rule's output, or delete any "
+    "old version here, and run that rule again"
 )
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
@@ -199,6 +211,9 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _has_remedy(self, job: Any, call: JobCall, error: BaseException, *, lacks_module: bool) -> bool:
         """Return whether a failed job should run again, because its next call gets what this one lacked."""
+        if isinstance(error, FileChanged) and error.path:
+            # Another job has just returned a new version of a file that this one does not declare.
+            return self._undeclared.has_changed_since(key_of(str(error.path)), call.turn)
         missed = missed_by(error)
         # Only a shell starts the ``python`` of the activated environment, which may have the module.
         pythons = ["python"] if lacks_module and all(one.is_shell for one in members_of(job)) else []
@@ -249,13 +264,15 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if shown := [line for line in lines if line and not line.startswith(LOST)]:
             show("\n".join(shown))
         if error is not None:
-            ends += hints
+            ends += [*side_logs(error, members), *hints]
+            if lost := list(filter(self._undeclared.holds, missed_by(error)["files"])):
+                ends.append(NEVER_RETURNED.format(names=some(lost)))
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
         report = msgspec.convert(future.result(), JobReport)
-        returned = self._take_undeclared(info.job.name, call, report)
         try:
-            restore_details(members, call.sent | returned, report["links"], report["modes"])
+            returned = self._take_side_files(info.job.name, call, report)
+            restore_details(members, call.sent | returned, report)
         except RuleRefused as refusal:
             self._fail(info, f"{info.job.name} failed on Noria: {refusal}")
             return
@@ -265,18 +282,21 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 write_benchmark(job, own)
         self.report_job_success(info)
 
-    def _take_undeclared(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
-        """Return the undeclared files that a job has added to the project, and name those that it has not."""
-        side_folder = Path(call.order["side_folder"])
-        may_write = partial(self._planner.files.may_write, words=call.words)
+    def _take_side_files(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
+        """Return the undeclared files that a job has added to the project. May raise `RuleRefused`."""
+        folder = Path(call.order["side_folder"])
+        right_to = partial(self._planner.files.right_to, words=call.words, intermediate=call.intermediate)
+        files = SideFiles(self._undeclared, report, call.turn, right_to)
         try:
-            returned, lost, clashed = self._undeclared.take(
-                report, side_folder, call.turn, call.intermediate, may_write
-            )
+            files.take(folder)
         finally:
-            shutil.rmtree(side_folder, ignore_errors=True)
-        self._warn_of(rule, {NOT_RETURNED: lost, CLASHED: clashed})
-        return returned
+            shutil.rmtree(folder, ignore_errors=True)
+        if files.stale and self._planner.files.has_local_work():
+            raise RuleRefused(STALE.format(names=some(files.stale)))
+        for text, paths in (NOT_RETURNED, files.lost), (CLASHED, files.clashed):
+            if names := [name for name in paths if self._warned.claim(text + name)]:
+                self.logger.warning(f"noria: {text.format(rule=rule, names=some(names))}")
+        return files.returned
 
     def _announce(self, rule: str, guessed: set[str]) -> None:
         """Name each path that leaves this machine without being declared, once."""
@@ -302,7 +322,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 def _open(workflow: Any, secrets: dict[str, str], packages: list[str]) -> NativeExecutor:
     settings = workflow.executor_settings
     options: dict[str, Any] = {
-        "files": _listed(settings.files),
+        # Only a view takes hidden paths.
+        "files": [name for name in _listed(settings.files) if not is_hidden(normal_name(name))],
         "packages": packages,
         "connect": _listed(settings.connect) or None,
         "env": {name: value for name, value in locale_variables().items() if name not in secrets},

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Set
+from itertools import filterfalse
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from snakemake.io import is_flagged
 
@@ -14,8 +15,12 @@ from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.inputs import is_hidden, names_in, normal_name, starts_of, strings_in
 from noria.workflows.listing import folders_outside, is_inside
+from noria.workflows.side_files import WriteRight, is_data
 from noria.workflows.sources import may_travel
-from noria.workflows.undeclared import UndeclaredFiles, is_data
+from noria.workflows.undeclared import UndeclaredFiles, key_of
+
+UNNAMED_RESULTS: Final = frozenset({"Rplots.pdf"})
+"""R draws there unless a script names another file."""
 
 
 class WorkflowFiles:
@@ -30,6 +35,9 @@ class WorkflowFiles:
         """The job that makes each file, and whether the file is temporary."""
         self._written_folders: set[str] = set()
         self._result_folders: set[str] = set()
+        self._product_folders: set[str] = set()
+        self._source_folders: set[str] = set()
+        self._local_jobs: list[Any] = []
         self._of_miners: set[str] = set()
         self._of_local_rules: set[str] = set()
         self.update()
@@ -49,7 +57,17 @@ class WorkflowFiles:
             own = self._of_local_rules if job.is_local else self._of_miners
             own.update(products, map(normal_name, job.input))
         outside = folders_outside(self._makers)
-        self._result_folders.update(map(os.path.abspath, outside))
+        self._result_folders.update(map(key_of, outside))
+        self._local_jobs = [job for job in self._dag.jobs if job.is_local and not job.is_norun]
+        made = (key_of(name) for name, (job, _) in self._makers.items() if not job.is_local)
+        self._product_folders = set(map(os.path.dirname, made)) & self._result_folders
+        workflow = self._dag.workflow
+        code = [*(one.get_path_or_uri(secret_free=True) for one in workflow.included), *workflow.configfiles]
+        sources = [
+            *map(normal_name, code),
+            *filterfalse(self.is_made, self._of_miners | self._of_local_rules),
+        ]
+        self._source_folders = {step for name in sources for step in steps_of(key_of(name))}
 
     def is_made(self, name: str) -> bool:
         """Return whether a job makes a path, or a folder above it."""
@@ -101,13 +119,27 @@ class WorkflowFiles:
         is_taken = TAKEN.match(name) or TAKEN_IN_JAIL.match(name)
         return is_offered and not is_taken and self.is_steady(name) and may_travel(name)
 
-    def may_write(self, name: str, words: Set[str]) -> bool:
-        """Return whether a job whose code has these `words` may leave a path without declaring it."""
+    def right_to(self, name: str, words: Set[str], intermediate: Set[str]) -> WriteRight:
+        """Return what a job with these `words` and `intermediate` inputs may do to an undeclared path."""
         relative = os.path.relpath(name)
+        if name in intermediate or relative in intermediate:
+            return WriteRight.REPLACE
         # A product may be a link that a miner has chosen.
         links = filter(os.path.islink, {*steps_of(name), *steps_of(relative)})
         if self.is_made(name) or self.is_made(relative) or any(map(self.is_written, links)):
-            return False
-        starts = starts_of(name)
-        places = self._result_folders, words, self._configured
-        return is_data(relative) and not all(map(starts.isdisjoint, places))
+            return WriteRight.NONE
+        starts = starts_of(name) | starts_of(relative)
+        places = self._result_folders, words, self._configured, UNNAMED_RESULTS
+        if not is_data(relative) or all(map(starts.isdisjoint, places)):
+            return WriteRight.NONE
+        is_plain = not Path(name).is_file() or Path(name).stat().st_mode & 0o300 == 0o200
+        return WriteRight.REPLACE if is_plain and self.is_result(name) else WriteRight.ADD
+
+    def is_result(self, name: str) -> bool:
+        """Return whether a path lies in a folder that has miners' products, and no input or Snakefile."""
+        folders = steps_of(key_of(name))[:-1]
+        return any(one in self._product_folders and one not in self._source_folders for one in folders)
+
+    def has_local_work(self) -> bool:
+        """Return whether a rule has yet to run on this machine."""
+        return any(self._dag.needrun(job) and not self._dag.finished(job) for job in self._local_jobs)

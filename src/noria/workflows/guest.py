@@ -12,11 +12,11 @@ import signal
 import stat
 import sys
 import time
-from contextlib import chdir
+from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.changes import changes_of, pack_changes, statuses, versions
+from noria.workflows.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.links import ProjectLinks
 from noria.workflows.orders import JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.shadows import unshadow, working_folder
@@ -26,6 +26,13 @@ STATE: Final = ".snakemake/noria"
 CLOCKED: Final = "/dev/shm"
 """Links here note that they were followed, which those on a disk with ``noatime`` do not."""
 SHOWN_MAX: Final = 5
+BACKGROUND_SECONDS: Final = 10
+"""A process substitution ends within moments. A server never does, and the user pays for the wait."""
+POLL_SECONDS: Final = 0.02
+LINGERS: Final = (
+    f"noria: a process still ran {BACKGROUND_SECONDS} s after its rule, and is ended, so its files may be "
+    "incomplete: let the rule `wait` for it, or stop it"
+)
 JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
 """This Python runs a ``run:`` block, whose bytecode fits no other."""
 PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
@@ -104,7 +111,12 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
             raise RuntimeError(DETOURED.format(names=some(links.taken)))
         listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
         listing += [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
+        # Simultaneous jobs can all append to a file only if each returns no more than its own end.
+        starts = digests_of(
+            name for name in order["growing"] if os.path.isfile(name) and os.path.getsize(name)
+        )
         stand_ins.lay(listing, order["growing"])
+        began_ns = os.stat(NOT_FOUND).st_mtime_ns
         measures = _run_watched(order, stand_ins, links)
         removed, remoded = stand_ins.altered()
         gone = links.names_of(removed) + [name for name in sent if not os.path.lexists(name)]
@@ -118,12 +130,16 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
     laid = [*links.names_of(stand_ins.folders), *order["links"], *order["detours"]]
-    changes = changes_of(sent, versions(order["mount"]), gone, laid, products)
+    after = versions(order["mount"])
+    changes = changes_of(sent, after, gone, laid, products)
+    times = {name: after[name][1] for name, size, _, _ in changes if size >= 0}
+    times |= {name: one.st_mtime_ns for name, one in made.items() if name not in products}
     return {
         "measures": measures,
         "changes": changes,
-        "appended": pack_changes(changes, stand_ins.appended(), order["side_folder"]),
+        "appended": pack_changes(changes, stand_ins.appended() | grown(starts), order["side_folder"]),
         "remoded": dict(zip(links.names_of(remoded), remoded.values(), strict=True)),
+        "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},
         "links": new_links,
         "modes": _unusual_modes(made, order["umask"]),
     }
@@ -132,10 +148,12 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
 def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
     base = _variables(order)
+    earlier = _processes()
     try:
         # On a disk that cannot tell, the job must be repeated in any case.
         layers = [] if stand_ins.entered() else order["layers"]
         measures = [each for layer in layers for each in _run_layer(layer, base)]
+        _await_background(earlier)
     except (RuntimeError, OSError) as error:
         if miss := _miss(order, stand_ins, links):
             raise miss from error
@@ -277,6 +295,26 @@ def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure
         elif not os.path.exists(name):
             Path(name).touch()
     return measures
+
+
+def _await_background(earlier: set[str]) -> None:
+    """Wait for the processes that the steps have left behind. On the user's machine, they would go on."""
+    end = time.monotonic() + BACKGROUND_SECONDS
+    while _processes() - earlier:
+        if time.monotonic() > end:
+            print(LINGERS, file=sys.stderr)
+            return
+        time.sleep(POLL_SECONDS)
+
+
+def _processes() -> set[str]:
+    """Return the ids of the jail's processes that have not ended."""
+    found = set()
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if not Path(f"/proc/{name}/stat").read_bytes().rpartition(b") ")[2].startswith(b"Z"):
+                found.add(name)
+    return found
 
 
 def _peak(kibibytes: int) -> int:

@@ -27,11 +27,13 @@ class JobReport(TypedDict):
     measures
         Those of each step.
     changes
-        The undeclared ones. The content of a file, if it returns, has its index as its name in the side_folder.
+        The undeclared ones. In the side folder, the content of a file has its index as its name.
     appended
         The changed files of which only the new end is there.
     remoded
         The new modes of the project's paths that are otherwise unchanged.
+    times
+        Those that the steps have set back, for products and undeclared files.
     links, modes
         The products' link texts and unusual modes.
     """
@@ -40,6 +42,7 @@ class JobReport(TypedDict):
     changes: list[Change]
     appended: list[str]
     remoded: dict[str, int]
+    times: dict[str, int]
     links: dict[str, str]
     modes: dict[str, int]
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Mapping, Sequence, Set
+import stat
+import time
+from collections.abc import Sequence, Set
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,11 +17,12 @@ from noria.client.errors import MemoryLimitReached, OutOfFuel
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.outside import name_from
 from noria.market.requester.errors import BudgetSpent, NotFunded
+from noria.native.client.files.failed_files import TAIL_START
 from noria.work.carried.lookup_guest import sent_name
 from noria.workflows.errors import RuleRefused
 from noria.workflows.inputs import normal_name
 from noria.workflows.listing import is_inside
-from noria.workflows.orders import Measure
+from noria.workflows.orders import JobReport, Measure
 
 LOG_LINES: Final = 20
 LOG_BYTES: Final = 4096
@@ -32,6 +35,11 @@ NO_MODULE: Final = (
     "A Python module is missing: install it beside Snakemake and name it in --noria-packages, or add it to "
     "the conda environment if the rule has one"
 )
+HINTS: Final = {
+    "No module named": NO_MODULE,
+    "Read-only file system": "Outside the project, a job can write only beside its declared files",
+    "not a git repository": "Git sees no repository: pass --noria-files .git, which sends its whole history",
+}
 
 
 async def clear_products(jobs: Sequence[Any]) -> None:
@@ -45,18 +53,30 @@ async def clear_products(jobs: Sequence[Any]) -> None:
             Path(file).parent.mkdir(parents=True, exist_ok=True)
 
 
-def restore_details(
-    jobs: Sequence[Any], sent: Set[str], links: Mapping[str, str], modes: Mapping[str, int]
-) -> None:
-    """Give the returned products the link texts and modes that a miner reports, or raise `RuleRefused`."""
+def restore_details(jobs: Sequence[Any], sent: Set[str], report: JobReport) -> None:
+    """Give the returned products their reported link texts, times and modes, or raise `RuleRefused`."""
     products = {normal_name(file) for job in jobs for file in (*job.output, *job.log)}
-    for name, text in links.items():
+    for name, text in report["links"].items():
         if _is_returned(name, products):
             _restore_link(Path(name), text, sent)
-    for name, mode in modes.items():
-        if _is_returned(name, products) and not Path(name).is_symlink():
-            # No miner may open a path to all of this machine's users, or close it to its owner.
-            Path(name).chmod(mode & 0o775 | (0o500 if Path(name).is_dir() else 0o400))
+    for restore, values in (restore_time, report["times"]), (restore_mode, report["modes"]):
+        for name, value in values.items():
+            if _is_returned(name, products) and not Path(name).is_symlink():
+                restore(Path(name), value)
+
+
+def restore_mode(path: Path, mode: int) -> None:
+    """Set a reported mode. No miner may let all users write a path, or close it to its owner."""
+    status = path.stat()
+    least = stat.S_IRUSR | stat.S_IXUSR if stat.S_ISDIR(status.st_mode) else stat.S_IRUSR
+    # A folder inherits this bit, by which a group shares a project.
+    path.chmod(mode & 0o775 | least | status.st_mode & stat.S_ISGID)
+
+
+def restore_time(path: Path, time_ns: int) -> None:
+    """Set a time that a job has chosen, as ``tar`` does. Snakemake renews that of a declared output."""
+    time_ns = min(max(time_ns, 1), time.time_ns())
+    os.utime(path, ns=(time_ns, time_ns))
 
 
 def _is_returned(name: str, products: Set[str]) -> bool:
@@ -136,4 +156,11 @@ def reason_of(error: BaseException) -> str:
 
 def hints_for(printed: Sequence[str]) -> list[str]:
     """Return the remedies for what a failed job has printed."""
-    return [NO_MODULE] if any("No module named" in text for text in printed) else []
+    return [hint for sign, hint in HINTS.items() if any(sign in text for text in printed)]
+
+
+def side_logs(error: BaseException, jobs: Sequence[Any]) -> list[str]:
+    """Return the ends of a failed job's other text files, which do not return."""
+    logs = tuple(f"{TAIL_START}{normal_name(file)}:" for job in jobs for file in job.log)
+    notes = (note for note in getattr(error, "__notes__", ()) if note.startswith(TAIL_START))
+    return [note for note in notes if not note.startswith(logs)]

@@ -24,6 +24,7 @@ from snakemake import notebook
 from snakemake import script as languages
 from snakemake.shell import shell
 from snakemake.sourcecache import SourceCache
+from snakemake.utils import available_cpu_count
 from snakemake.utils import format as format_like_snakemake
 from snakemake.workflow import Workflow
 
@@ -166,7 +167,8 @@ class _BlockPickler(cloudpickle.Pickler):  # type: ignore[misc]
         if isinstance(value, ModuleType) and sys.modules.get(value.__name__) is value:
             return importlib.import_module, (value.__name__,)
         if isinstance(value, Workflow):
-            return SimpleNamespace, (), {"basedir": value.basedir, "config": value.config}
+            facts = {name: getattr(value, name) for name in ("basedir", "config", "main_snakefile")}
+            return SimpleNamespace, (), facts | {"cores": value._cores or available_cpu_count()}
         if type(value).__module__ in ("snakemake.rules", "snakemake.checkpoints", "snakemake.jobs"):
             raise TypeError("rules or checkpoints")
         # Snakemake runs a Snakefile in the namespace of its own module, where a jail would find nothing.
