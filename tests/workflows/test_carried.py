@@ -10,10 +10,10 @@ from types import SimpleNamespace
 import pytest
 import snakemake.api as _  # noqa: F401 - Snakemake allows its imports only in this order
 
-from noria.workflows import carried
-from noria.workflows.carried import pack, packages_in
 from noria.workflows.errors import RuleRefused
-from noria.workflows.software import imported_packages
+from noria.workflows.software import carried
+from noria.workflows.software.carried import pack, packages_in
+from noria.workflows.software.packages import imported_packages
 from tests.native.conda.channel import SUBDIR
 from tests.native.conda.projects import forge as forge
 from tests.native.conda.pythons import SITES, add_distribution
@@ -77,7 +77,7 @@ BESIDE = f"""
             open(output[0], "w").write(text)
 """
 IN_CONDA = """
-    from noria.workflows.reruns import MinersEnvironment
+    from noria.workflows.software.reruns import MinersEnvironment
     onstart:
         print("place:", MinersEnvironment(workflow, env_file=os.path.abspath("env.yml")).address)
     rule program:

@@ -9,8 +9,8 @@ from types import ModuleType
 import pytest
 import snakemake.api as _  # noqa: F401 - Snakemake allows its imports only in this order
 
-from noria.workflows.imports import imported_names
 from noria.workflows.scripts import _BlockPickler
+from noria.workflows.software.imports import imported_names
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.workflows.listing import list_project
+from noria.workflows.files.listing import list_project
 from tests.workflows.running import project_with
 
 

@@ -14,7 +14,7 @@ from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
 
 PYTHON = """
-    from noria.workflows.software import imported_packages
+    from noria.workflows.software.packages import imported_packages
     onstart:
         print("miners get", imported_packages(workflow).installed)
     rule imports:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from noria.workflows.activated import pin_file_of
-from noria.workflows.sources import BYTES_MAX, FILE_BYTES_MAX, FILES_MAX, ProjectSources
+from noria.workflows.files.sources import BYTES_MAX, FILE_BYTES_MAX, FILES_MAX, ProjectSources
+from noria.workflows.software.activated import pin_file_of
 from tests.native.conda.channel import Channel
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
@@ -23,7 +23,7 @@ READS = """
 """
 CREATED = """
     import shutil
-    from noria.workflows.reruns import MinersEnvironment
+    from noria.workflows.software.reruns import MinersEnvironment
     onstart:
         for name in "plain", "pip":
             prefix = MinersEnvironment(workflow, env_file=os.path.abspath(f"{name}.yml")).address

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from noria.native.jail.usage import disk_bytes
-from noria.workflows import stand_ins
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import named_paths, words_of
-from noria.workflows.orders import FOLDER, UNLISTED
-from noria.workflows.stand_ins import StandIns
-from noria.workflows.variables import refuse_read, refuse_set, sent_variables
+from noria.workflows.files.inputs import named_paths, words_of
+from noria.workflows.jail import stand_ins
+from noria.workflows.jail.orders import FOLDER, UNLISTED
+from noria.workflows.jail.stand_ins import StandIns
+from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
 
 MAPS = """import mmap; file = open("f", "r+b"); mmap.mmap(file.fileno(), 0)[:]"""
 

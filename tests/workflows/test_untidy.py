@@ -8,11 +8,11 @@ from types import SimpleNamespace
 import pytest
 import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only in this order
 
-from noria.workflows.graph import WorkflowFiles
-from noria.workflows.misses import REPEATS_MAX, MissedPaths, missed_by
-from noria.workflows.orders import FOLDER, REMOVED
-from noria.workflows.side_files import SideFiles
-from noria.workflows.undeclared import UndeclaredFiles
+from noria.workflows.files.graph import WorkflowFiles
+from noria.workflows.files.misses import REPEATS_MAX, MissedPaths, missed_by
+from noria.workflows.files.side_files import SideFiles
+from noria.workflows.files.undeclared import UndeclaredFiles
+from noria.workflows.jail.orders import FOLDER, REMOVED
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
 

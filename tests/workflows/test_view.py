@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from noria.native.jail.placing import COPIED_BYTES_MAX
-from noria.workflows import listing
+from noria.workflows.files import listing
 from tests.conftest import REPOSITORY
 from tests.native.conda.channel import Channel
 from tests.native.gpus.conftest import hardware as hardware

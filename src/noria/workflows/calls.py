@@ -16,14 +16,10 @@ from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.native.client.conda.option import CondaLocks
 from noria.native.jail.folder import TOP
-from noria.workflows.activated import JobEnvironment
-from noria.workflows.carried import CarriedPackages, LocalPackage, files_below, pack
-from noria.workflows.created import as_created
 from noria.workflows.errors import RuleRefused
-from noria.workflows.graph import WorkflowFiles
-from noria.workflows.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
-from noria.workflows.limits import layers_of
-from noria.workflows.listing import (
+from noria.workflows.files.graph import WorkflowFiles
+from noria.workflows.files.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
+from noria.workflows.files.listing import (
     ENTRIES_MAX,
     STATE,
     ProjectListing,
@@ -31,21 +27,26 @@ from noria.workflows.listing import (
     is_inside,
     list_project,
 )
-from noria.workflows.misses import MissedPaths
-from noria.workflows.orders import JobOrder, Missed
-from noria.workflows.reruns import environment_hash
-from noria.workflows.software import collation, environment_file, home_settings
-from noria.workflows.sources import ProjectSources
+from noria.workflows.files.misses import MissedPaths
+from noria.workflows.files.sources import ProjectSources
+from noria.workflows.files.undeclared import UndeclaredFiles
+from noria.workflows.jail.orders import JobOrder, Missed
+from noria.workflows.limits import layers_of
+from noria.workflows.software.activated import JobEnvironment
+from noria.workflows.software.carried import CarriedPackages, LocalPackage, files_below, pack
+from noria.workflows.software.created import as_created
+from noria.workflows.software.environments import environment_file
+from noria.workflows.software.reruns import environment_hash
+from noria.workflows.software.settings import collation, home_settings
+from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
 from noria.workflows.steps import output_name, plan_step
-from noria.workflows.undeclared import UndeclaredFiles
-from noria.workflows.variables import refuse_read, refuse_set, sent_variables
 
 WHOLE: Final = "whole://"
 
 
 @dataclass(frozen=True, slots=True)
 class JobCall:
-    """The `options` of a job's view, and the arguments of `noria.workflows.guest.run_job`.
+    """The `options` of a job's view, and the arguments of `noria.workflows.jail.guest.run_job`.
 
     `guessed` has the undeclared paths that it gets because its code names them, and `sent` all that it gets.
     `words` may be the names of other files. `turn` is that of `UndeclaredFiles` when the call was planned.

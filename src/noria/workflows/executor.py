@@ -23,16 +23,15 @@ from noria.native.jail.worker import LOST
 from noria.primitives.errors import Error
 from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
-from noria.workflows.activated import JobEnvironment, activated_with, pin_file_of
 from noria.workflows.calls import CallPlanner, JobCall, members_of
-from noria.workflows.created import remedy_for
 from noria.workflows.errors import RuleRefused
-from noria.workflows.guest import run_job, some
-from noria.workflows.inputs import is_hidden, normal_name
+from noria.workflows.files.inputs import is_hidden, normal_name
+from noria.workflows.files.misses import missed_by
+from noria.workflows.files.side_files import SideFiles
+from noria.workflows.files.undeclared import UndeclaredFiles, key_of
+from noria.workflows.jail.guest import run_job, some
+from noria.workflows.jail.orders import JobReport
 from noria.workflows.limits import JobLimits
-from noria.workflows.misses import missed_by
-from noria.workflows.orders import JobReport
-from noria.workflows.reruns import common_hash, record_common
 from noria.workflows.results import (
     NO_MODULE,
     clear_products,
@@ -43,15 +42,16 @@ from noria.workflows.results import (
     side_logs,
     write_benchmark,
 )
-from noria.workflows.side_files import SideFiles
-from noria.workflows.software import (
+from noria.workflows.software.activated import JobEnvironment, activated_with, pin_file_of
+from noria.workflows.software.created import remedy_for
+from noria.workflows.software.environments import (
     common_environment,
-    imported_packages,
-    locale_variables,
     lock_note,
     uses_conda,
 )
-from noria.workflows.undeclared import UndeclaredFiles, key_of
+from noria.workflows.software.packages import imported_packages
+from noria.workflows.software.reruns import common_hash, record_common
+from noria.workflows.software.settings import locale_variables
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}

@@ -20,9 +20,9 @@ from noria.market.requester.errors import BudgetSpent, NotFunded
 from noria.native.client.files.failed_files import TAIL_START
 from noria.work.carried.lookup_guest import sent_name
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import normal_name
-from noria.workflows.listing import is_inside
-from noria.workflows.orders import JobReport, Measure
+from noria.workflows.files.inputs import normal_name
+from noria.workflows.files.listing import is_inside
+from noria.workflows.jail.orders import JobReport, Measure
 
 LOG_LINES: Final = 20
 LOG_BYTES: Final = 4096

@@ -30,8 +30,8 @@ from snakemake.workflow import Workflow
 
 from noria.native.client.image.origins import namespace
 from noria.workflows.errors import RuleRefused
-from noria.workflows.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
-from noria.workflows.inputs import cells_of
+from noria.workflows.files.inputs import cells_of
+from noria.workflows.jail.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,

@@ -23,9 +23,9 @@ from snakemake.utils import format as format_like_snakemake
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import normal_name, quoted_in, strings_in, words_of
-from noria.workflows.listing import STATE
-from noria.workflows.orders import RuleStep
+from noria.workflows.files.inputs import normal_name, quoted_in, strings_in, words_of
+from noria.workflows.files.listing import STATE
+from noria.workflows.jail.orders import RuleStep
 from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
 
 THREAD_VARIABLES: Final = tuple(

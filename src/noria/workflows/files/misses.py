@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from noria.workflows.orders import FOLDER, UNLISTED, JobOrder, Missed
+from noria.workflows.jail.orders import FOLDER, UNLISTED, JobOrder, Missed
 
 REPEATS_MAX: Final = 10
 """A program often ends at the first file that it misses, so each further folder can cost a repeat."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.inputs import read_code
+from noria.workflows.files.inputs import read_code
 
 IMPORT: Final = re.compile(
     r"^[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import[ \t]+\(?((?<=\()[\w\s,]*|[\w., \t]*)", re.MULTILINE

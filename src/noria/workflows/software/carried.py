@@ -27,8 +27,8 @@ from noria.primitives.system import is_linux
 from noria.work.distributions import COMPILED, normalised
 from noria.work.files.manifest import FILES_MAX
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import quoted_in, read_code
-from noria.workflows.listing import STATE
+from noria.workflows.files.inputs import quoted_in, read_code
+from noria.workflows.files.listing import STATE
 
 CARRIED_FILES_MAX: Final = FILES_MAX // 2
 CARRIED_BYTES_MAX: Final = 2 << 30

@@ -1,7 +1,4 @@
-"""Builds the folder of a ``shadow:`` rule as Snakemake's `Job.prepare` and `DAG.unshadow_output` do.
-
-This module runs in the jail, with only the standard library.
-"""
+"""Builds the folder of a ``shadow:`` rule as Snakemake's `Job.prepare` and `DAG.unshadow_output` do."""
 
 from __future__ import annotations
 
@@ -11,7 +8,7 @@ import tempfile
 from collections.abc import Iterable
 from typing import Final
 
-from noria.workflows.orders import RuleStep
+from noria.workflows.jail.orders import RuleStep
 
 SHADOWS: Final = ".snakemake/shadow"
 

@@ -1,4 +1,4 @@
-"""Runs a job's steps. This module runs in the jail, with only the standard library."""
+"""Runs a job's steps."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
-from noria.workflows.links import ProjectLinks
-from noria.workflows.orders import JobOrder, JobReport, Measure, Missed, RuleStep
-from noria.workflows.shadows import unshadow, working_folder
-from noria.workflows.stand_ins import StandIns
+from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
+from noria.workflows.jail.links import ProjectLinks
+from noria.workflows.jail.orders import JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.shadows import unshadow, working_folder
+from noria.workflows.jail.stand_ins import StandIns
 
 STATE: Final = ".snakemake/noria"
 CLOCKED: Final = "/dev/shm"

@@ -13,11 +13,11 @@ from snakemake.io import is_flagged
 from noria.client.files.inputs.hidden import ZARR_METADATA
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
-from noria.workflows.inputs import is_hidden, names_in, normal_name, starts_of, strings_in
-from noria.workflows.listing import folders_outside, is_inside
-from noria.workflows.side_files import WriteRight, is_data
-from noria.workflows.sources import may_travel
-from noria.workflows.undeclared import UndeclaredFiles, key_of
+from noria.workflows.files.inputs import is_hidden, names_in, normal_name, starts_of, strings_in
+from noria.workflows.files.listing import folders_outside, is_inside
+from noria.workflows.files.side_files import WriteRight, is_data
+from noria.workflows.files.sources import may_travel
+from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 
 UNNAMED_RESULTS: Final = frozenset({"Rplots.pdf"})
 """R draws there unless a script names another file."""

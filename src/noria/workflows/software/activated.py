@@ -19,9 +19,9 @@ from noria.native.conda.locks import WHEELS
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.system import is_linux
 from noria.work.distributions import normalised
-from noria.workflows.carried import CarriedPackages, LocalPackage, pack, packages_in
 from noria.workflows.errors import RuleRefused
-from noria.workflows.listing import STATE
+from noria.workflows.files.listing import STATE
+from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack, packages_in
 
 RECORDS: Final = "conda-meta"
 

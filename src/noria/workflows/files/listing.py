@@ -15,7 +15,7 @@ from typing import Final
 
 from noria.client.files.inputs.returned_links import HOPS_MAX
 from noria.client.files.inputs.snapshot import steps_of
-from noria.workflows.orders import FOLDER, UNLISTED, Listed
+from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed
 
 STATE: Final = Path(".snakemake/noria")
 ENTRIES_MAX: Final = 100_000

@@ -1,12 +1,9 @@
-"""Gives a jail the project's symbolic links. This module runs in the jail, with only the standard library.
+"""Gives a jail the project's symbolic links.
 
 A jail cannot create what lies outside the project. A link that leaves it therefore takes a *detour*, to a
 place that ends with its real target. A job fails if it shows the difference.
 """
 
-# As in the jail's other modules, a link's text and a path's spelling must stay as they are.
-# ruff: noqa: PTH100, PTH103, PTH104, PTH106, PTH108, PTH112, PTH114, PTH115
-# ruff: noqa: PTH117, PTH118, PTH119, PTH120, PTH123, PTH202, PTH208, PTH211
 from __future__ import annotations
 
 import mmap

@@ -17,7 +17,7 @@ from itertools import filterfalse, islice
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.listing import is_inside
+from noria.workflows.files.listing import is_inside
 
 INDEX_SUFFIXES: Final = (
     ".fai",

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 
 from noria.client.files.outside import script_name
 from noria.primitives.disk.files import write_atomically
-from noria.workflows.inputs import normal_name
-from noria.workflows.listing import STATE, ProjectListing
-from noria.workflows.orders import FOLDER, REMOVED
+from noria.workflows.files.inputs import normal_name
+from noria.workflows.files.listing import STATE, ProjectListing
+from noria.workflows.jail.orders import FOLDER, REMOVED
 
 RECORDS_MAX: Final = 100_000
 RETURNED: Final = -4

@@ -17,8 +17,8 @@ from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.client.files.inputs.trees import LOG_SUFFIX
 from noria.primitives.internet.credentials import credential_in
 from noria.work.functions import CannotTravel
-from noria.workflows.inputs import is_hidden
-from noria.workflows.listing import list_project
+from noria.workflows.files.inputs import is_hidden
+from noria.workflows.files.listing import list_project
 
 FILES_MAX: Final = 64
 FILE_BYTES_MAX: Final = 128 << 10

@@ -1,7 +1,7 @@
 """Lays stand-ins in a jail, and tells which of them were used. See ``inotify(7)``.
 
 A stand-in is a sparse file. Listings, patterns and tests of existence or size thus give the same answers as
-on the user's machine, in any language. This module runs in the jail, with only the standard library.
+on the user's machine, in any language.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
-from noria.workflows.orders import FOLDER, UNLISTED, Listed
+from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed
 
 ACCESS: Final = 0x1
 MODIFY: Final = 0x2

@@ -1,7 +1,4 @@
-"""Finds what a job has changed without declaring it, and packs the files that may return.
-
-This module runs in the jail, with only the standard library.
-"""
+"""Finds what a job has changed without declaring it, and packs the files that may return."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
-from noria.workflows.orders import FOLDER, REMOVED, Change
+from noria.workflows.jail.orders import FOLDER, REMOVED, Change
 
 OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
 """What programs write there is no result."""

@@ -1,55 +1,32 @@
-"""The software of a workflow's jobs: their conda environments, Python packages and locale."""
+"""Finds the Python packages beside Snakemake that a workflow's jobs need."""
 
 from __future__ import annotations
 
 import csv
-import locale
 import os
 import re
 import shutil
 import sys
 import sysconfig
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any, Final
 
 from packaging.requirements import Requirement
-from snakemake.deployment.conda import CondaEnvFileSpec
-from snakemake.sourcecache import LocalSourceFile
-from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.native.calls import PLATFORMS, SENT
-from noria.native.client.conda.option import CondaLocks, lock_path
-from noria.native.client.conda.recipes import EXPLICIT
-from noria.native.client.conda.solving import SolveTarget
 from noria.native.client.dependencies.installed import PackageOrigin, installed_in, providers
 from noria.work.distributions import applies, declared_by, normalised, parse
-from noria.workflows.activated import JobEnvironment, lasting_copy, pin_file_of
-from noria.workflows.carried import NO_SOURCES, LocalPackage, files_below, packages_in
-from noria.workflows.errors import RuleRefused
-from noria.workflows.imports import imported_names, own_files
-from noria.workflows.inputs import DOCUMENT_SUFFIXES, normal_name, read_code, strings_in, words_of
+from noria.workflows.files.inputs import DOCUMENT_SUFFIXES, normal_name, strings_in, words_of
+from noria.workflows.software.carried import NO_SOURCES, LocalPackage, files_below, packages_in
+from noria.workflows.software.environments import uses_conda
+from noria.workflows.software.imports import imported_names, own_files
 
 MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+([\w.]+)")
 JUPYTER: Final = ("ipykernel", "nbconvert", "papermill")
 """Those of these that are installed run a notebook."""
-YAML_SUFFIXES: Final = [".yaml", ".yml"]
-PIN_SUFFIX: Final = ".linux-64.pin.txt"
-SETTINGS: Final = (
-    ".Rprofile",
-    ".Renviron",
-    ".config/matplotlib/matplotlibrc",
-    ".matplotlib/matplotlibrc",
-    ".julia/config/startup.jl",
-    ".octaverc",
-    ".gnuplot",
-    ".sqliterc",
-    ".duckdbrc",
-    ".jq",
-)
-"""The files in the home folder that common programs read unasked, and that can change their results."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,61 +35,6 @@ class OwnPackages:
 
     installed: list[str]
     carried: list[LocalPackage]
-
-
-def home_settings(without: Collection[str]) -> dict[str, int]:
-    """Return the sizes of the user's files of settings, except for those that jobs may run `without`."""
-    paths = {f"~/{name}": Path.home() / name for name in SETTINGS}
-    kept = {name: path for name, path in paths.items() if normal_name(path) not in without}
-    return {name: path.stat().st_size for name, path in kept.items() if os.path.isfile(path)}  # noqa: PTH113
-
-
-def uses_conda(workflow: Any) -> bool:
-    """Return whether the rules' ``conda:`` files apply."""
-    return DeploymentMethod.CONDA in workflow.deployment_settings.deployment_method
-
-
-def environment_file(job: Any) -> Path | None:
-    """Return the file of a job's conda environment, or its pin file. Raise `RuleRefused` if it has none."""
-    workflow = job.dag.workflow
-    if not uses_conda(workflow) or not (spec := job.conda_env_spec):
-        return None
-    if not isinstance(spec, CondaEnvFileSpec):
-        raise RuleRefused("its conda: names an environment of this machine: name a .yaml file in its place")
-    cache = workflow.sourcecache
-    if cache.exists(spec.file.replace_suffix(YAML_SUFFIXES, ".post-deploy.sh")):
-        raise RuleRefused("its environment has a post-deploy script, which miners do not run: use packages")
-    pins = spec.file.replace_suffix(YAML_SUFFIXES, PIN_SUFFIX)
-    file = pins if cache.exists(pins) else spec.file
-    if isinstance(file, LocalSourceFile):
-        return Path(file.get_path_or_uri(secret_free=True))
-    # A lock lies beside its file, so that of a wrapper or a module from a server needs a lasting copy.
-    return lasting_copy(file.get_filename(), Path(cache.get_path(file)).read_bytes())
-
-
-def common_environment(setting: str | None) -> JobEnvironment | None:
-    """Return the file for rules without an environment. The setting is a file, or an environment's folder."""
-    if not setting:
-        return None
-    path = Path(setting).expanduser()
-    if not path.exists():
-        raise RuleRefused(f"--noria-conda names {setting!r}, which does not exist: name an environment.yml")
-    if path.is_dir():
-        return JobEnvironment(pin_file_of(path), path)
-    pins = path.with_suffix(PIN_SUFFIX)
-    return JobEnvironment(pins if pins.exists() else path)
-
-
-def lock_note(file: Path, *, has_gpus: bool, is_local: bool) -> str:
-    """Say which lock decides the versions of a file that leaves them open; otherwise nothing."""
-    lock = lock_path(file, SolveTarget(CondaLocks(is_local=is_local).subdir, has_gpus))
-    if not lock.exists() or EXPLICIT in read_code(file):
-        return ""
-    return (
-        f"jobs get the versions in {normal_name(lock)}, and conda may choose others. To use exactly those of "
-        "an existing environment, run `conda list --explicit --sha256 -p FOLDER > "
-        f"{normal_name(file.with_suffix(PIN_SUFFIX))}`"
-    )
 
 
 def imported_packages(workflow: Any, named: Iterable[str] = ()) -> OwnPackages:
@@ -276,19 +198,3 @@ def _started_scripts(rule: Any, dag: Any) -> list[Path]:
         products = {normal_name(file) for job in dag.jobs for file in job.products()}
         names = {name for name in names if products.isdisjoint(map(str, (name, *Path(name).parents)))}
     return list(map(Path, filter(os.path.isfile, names)))
-
-
-def locale_variables() -> dict[str, str]:
-    """Return the variables by which the user's programs sort and format."""
-    return {name: value for name, value in os.environ.items() if name == "LANG" or name.startswith("LC_")}
-
-
-def collation() -> str:
-    """Return the locale by which the user's programs sort; nothing if they sort by code points."""
-    before = locale.setlocale(locale.LC_COLLATE)
-    try:
-        name = locale.setlocale(locale.LC_COLLATE, "")
-    except locale.Error:
-        return ""
-    locale.setlocale(locale.LC_COLLATE, before)
-    return "" if name.partition(".")[0] in ("C", "POSIX") else name

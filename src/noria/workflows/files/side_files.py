@@ -22,10 +22,17 @@ from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery.backups import Backups, digest_of
 from noria.client.files.outside import OutsideNames
 from noria.primitives.errors import InvalidOption
-from noria.workflows.inputs import CODE_SUFFIXES, is_hidden
-from noria.workflows.orders import FOLDER, REMOVED, Change, JobReport
+from noria.workflows.files.inputs import CODE_SUFFIXES, is_hidden
+from noria.workflows.files.undeclared import (
+    REMODED,
+    RETURNED,
+    RETURNED_FOLDER,
+    Record,
+    UndeclaredFiles,
+    key_of,
+)
+from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport
 from noria.workflows.results import restore_mode, restore_time
-from noria.workflows.undeclared import REMODED, RETURNED, RETURNED_FOLDER, Record, UndeclaredFiles, key_of
 
 SIZE_MAX: Final = 1 << 40
 PLAIN_NAME: Final = re.compile(r"(?!-)(?!.*[/ ]-)[\w ./,+=@%:#()\[\]-]+")

@@ -15,11 +15,11 @@ from noria.native.client.conda.pip_solving import NoWheels
 from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.native.conda.channels import own_channels, public_url
 from noria.primitives.system import is_linux
-from noria.workflows.activated import JobEnvironment, pin_file_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.inputs import normal_name
-from noria.workflows.reruns import MinersEnvironment
-from noria.workflows.software import environment_file
+from noria.workflows.files.inputs import normal_name
+from noria.workflows.software.activated import JobEnvironment, pin_file_of
+from noria.workflows.software.environments import environment_file
+from noria.workflows.software.reruns import MinersEnvironment
 
 CREATE: Final = (
     "Jobs get such a package as files once the environment exists on this machine: run `snakemake --sdm "

@@ -23,8 +23,8 @@ from noria.native.client.conda.pip_section import requirements_of
 from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.native.conda.locks import SUBDIRS
 from noria.workflows.errors import RuleRefused
-from noria.workflows.listing import STATE
-from noria.workflows.software import PIN_SUFFIX, common_environment, uses_conda
+from noria.workflows.files.listing import STATE
+from noria.workflows.software.environments import PIN_SUFFIX, common_environment, uses_conda
 
 _COMMON: list[str | None] = [None]
 
