@@ -23,7 +23,9 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     connect: str | None = _text("The servers that rules may reach.", "HOST[:PORT],...")
     files: str | None = _text("Files and folders that every job gets beside its input.", "PATH,...")
     without: str | None = _text("Folders and settings whose undeclared content jobs may miss.", "PATH,...")
-    conda: str | None = _text("The environment's file or folder for rules without their own.", "PATH")
+    conda: str | None = _text(
+        "A file or folder for rules without conda:, or none for no environment.", "PATH"
+    )
     packages: str | None = _text("Installed Python packages that jobs get beside the imported.", "NAME,...")
 
     def __post_init__(self) -> None:

@@ -176,17 +176,17 @@ def test_miners_install_what_a_carried_package_requires_or_imports(tmp_path, mon
     for name in "built", "unused":
         install(tmp_path, name, {f"{name}.py": "", f"{name}-1.0.dist-info/direct_url.json": "{}"})
     monkeypatch.syspath_prepend(tmp_path / SITES)
-    found = imported_packages(SimpleNamespace(rules=[]), ["nested"])
+    found = imported_packages(SimpleNamespace(rules=[], is_local=bool), ["nested"])
     assert found.installed == ["iniconfig", "pluggy"]
     assert [one.name for one in found.carried] == ["built", "nested"]
-    pinned = imported_packages(SimpleNamespace(rules=[]), ["nested", "built==1.0"])
+    pinned = imported_packages(SimpleNamespace(rules=[], is_local=bool), ["nested", "built==1.0"])
     assert [one.name for one in pinned.carried] == ["nested"]
 
 
 def test_the_imports_of_a_projects_main_module_count(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write(tmp_path, {"steps/count/__main__.py": "import iniconfig", "steps/other.py": "import pluggy"})
-    rule = SimpleNamespace(shellcmd="python -m steps.count", input=[], params=[])
+    rule = SimpleNamespace(norun=False, shellcmd="python -m steps.count", input=[], params=[])
     workflow = SimpleNamespace(
         rules=[rule],
         is_local=lambda rule: False,

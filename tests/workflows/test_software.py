@@ -1,13 +1,20 @@
 """Rules without a conda file get the software that they have on the user's machine, or the remedy."""
 
+import ast
 import json
 import os
+import re
+import subprocess
+from pathlib import Path
 
 import pytest
-import snakemake.api as _  # noqa: F401 - Snakemake allows its imports only in this order
+import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only in this order
 
 from noria.market.requester.errors import NotFunded
+from noria.native.calls import Call
+from noria.native.client.matchmaking.software import SoftwareSurvey, first_question
 from noria.operate.submitted.snakefiles import rule_environments
+from noria.primitives.types import Address
 from noria.workflows.results import reason_of
 from tests.native.conda.channel import Channel
 from tests.native.jails import require_jail
@@ -55,23 +62,76 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
     require_jail()
     folder = project_with(tmp_path, TOOLS)
     prefix = tmp_path / "activated"
-    for name in ("bin", "conda-meta"):
-        (prefix / name).mkdir(parents=True)
+    (prefix / "bin").mkdir(parents=True)
     for name in ("tool", "python"):
         (prefix / "bin" / name).touch(0o755)
     variables = {"CONDA_PREFIX": str(prefix), "PATH": f"{prefix}/bin:{os.environ['PATH']}"}
     with Channel(tmp_path) as channel:
-        path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
-        channel.add("tool", "2.0")
-        (prefix / "conda-meta/tool.json").write_text(
-            json.dumps({"url": channel.url + path, "sha256": sha256})
-        )
+        _environment_with_tool(prefix, channel)
         words = ["made", "module", "plain", *IN_JAIL]
         done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option, **variables)
     assert done.returncode == 0, done.stdout
     assert [(folder / name).read_text() for name in ("made", "plain")] == ["tool 1.0\n", ""]
     assert (folder / "module.log").read_text().endswith("/tool\n")
     assert done.stdout.count(f"with the packages of {prefix}") == 1
+
+
+def _environment_with_tool(prefix: Path, channel: Channel) -> None:
+    (prefix / "conda-meta").mkdir(parents=True)
+    path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
+    channel.add("tool", "2.0")
+    (prefix / "conda-meta/tool.json").write_text(json.dumps({"url": channel.url + path, "sha256": sha256}))
+
+
+def test_all_rules_get_the_environment_from_which_snakemake_runs_or_a_warning(tmp_path):
+    require_jail()
+    prefix = tmp_path / "launching"
+    launch = (
+        f"\n    from noria.workflows import opening\n    opening.launching_prefix = lambda: Path('{prefix}')"
+    )
+    folder = project_with(tmp_path, launch + TOOLS)
+    with Channel(tmp_path) as channel:
+        _environment_with_tool(prefix, channel)
+        done = snakemake(folder, "plain", *IN_JAIL)
+        assert "whose results can differ from those in" in done.stdout
+        assert (folder / "plain").read_text() == ""
+        done = snakemake(folder, "made", "plain", "-F", *IN_JAIL, NORIA_CONDA_CHANNELS=channel.option)
+    assert "runs again" not in done.stdout
+    assert [(folder / name).read_text() for name in ("made", "plain")] == ["tool 1.0\n", "/packages/conda\n"]
+
+
+def test_only_an_answer_of_all_miners_refuses_an_environment():
+    call = Call(1, 1 << 30, 1, b"", conda=("tiny/noarch/a.conda#" + "0" * 64,))
+    survey = SoftwareSurvey()
+    refusals = [survey.is_refused(call)]
+    for number, answer in enumerate([False, True]):
+        survey.of(Address(bytes([number]) * 20))[first_question(call)] = answer
+        refusals.append(survey.is_refused(call))
+    assert refusals == [False, True, False]
+
+
+def test_a_rule_may_give_its_environment_by_name_or_folder(tmp_path):
+    require_jail()
+    rules = [("named", "own"), ("placed", "../envs/own"), ("absent", "no")]
+    rule = 'rule {0}:\n    output: "{0}"\n    conda: "{1}"\n    shell: "tool > {{output}}"\n'
+    info = json.dumps({"root_prefix": "/", "envs_dirs": [str(tmp_path / "envs")], "conda_version": "25.1.0"})
+    files = {"../bin/conda": f"#!/bin/sh\necho '{info}'\n"}
+    folder = project_with(tmp_path, "".join(rule.format(*one) for one in rules), files)
+    (tmp_path / "bin/conda").chmod(0o755)
+    with Channel(tmp_path) as channel:
+        _environment_with_tool(tmp_path / "envs/own", channel)
+        variables = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "NORIA_CONDA_CHANNELS": channel.option}
+        done = snakemake(folder, *dict(rules), *IN_JAIL, "--sdm", "conda", "--keep-going", **variables)
+    assert "this machine has no conda environment 'no'" in done.stdout, done.stdout
+    assert [(folder / name).read_text() for name in ("named", "placed")] == ["tool 1.0\n"] * 2
+
+
+def test_jobs_get_optional_dependencies_and_the_imports_of_all_tracked_code(tmp_path):
+    folder = project_with(tmp_path, PYTHON, {"count.py": "import rich\n", "lib/far.py": "import iniconfig\n"})
+    subprocess.run("git init -q && git add .", shell=True, cwd=folder, check=True, timeout=60)
+    packages = re.search("miners get (.*)", snakemake(folder, "hides", *IN_JAIL).stdout)[1]
+    # Markdown-it, which rich needs, uses PyYAML only in an extra.
+    assert {"rich", "iniconfig", "pyyaml"} <= set(ast.literal_eval(packages))
 
 
 def test_one_file_serves_all_rules_and_its_lock_is_named(tmp_path):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
@@ -34,8 +34,7 @@ from noria.workflows.jail.orders import JobOrder, Missed
 from noria.workflows.limits import layers_of
 from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, files_below, pack
-from noria.workflows.software.created import as_created
-from noria.workflows.software.environments import environment_file
+from noria.workflows.software.created import own_environment
 from noria.workflows.software.reruns import environment_hash
 from noria.workflows.software.settings import collation, home_settings
 from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
@@ -83,11 +82,10 @@ class CallPlanner:
         shared: Collection[str],
         without: Collection[str],
         undeclared: UndeclaredFiles,
-        packages: Sequence[LocalPackage],
     ) -> None:
         self._is_local = dag.workflow.executor_settings.local
         subdir = CondaLocks(is_local=self._is_local).subdir
-        self._own_packages = cache(partial(pack, packages, subdir, is_user_base=False))
+        self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
         self._without = {normal_name(Path(name).expanduser()) for name in without}
         self._settings = home_settings(self._without)
         # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
@@ -106,23 +104,26 @@ class CallPlanner:
         started = dag.workflow.start_time.timestamp()
         self.sources = ProjectSources(self._is_written, started, self._without)
 
-    def plan(self, job: Any, limits: dict[str, Any], common: JobEnvironment | None) -> JobCall:
-        """Return a job's call, in the `common` environment unless it has its own. Raise `RuleRefused`."""
+    def plan(
+        self,
+        job: Any,
+        limits: dict[str, Any],
+        common: JobEnvironment | None,
+        packages: tuple[LocalPackage, ...],
+    ) -> JobCall:
+        """Return a job's call, in the `common` environment unless it has its own. Raise `RuleRefused`.
+
+        The `packages` lie beside Snakemake, and no index has them.
+        """
         members = members_of(job)
         planned = {one: plan_step(one) for one in members}
-        environments = set(map(environment_file, members))
+        environments = {own_environment(one, has_gpus=bool(limits["gpus"])) for one in members}
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
-        environment = common
-        if file := environments.pop():
-            environment = as_created(
-                self._dag, members[0].conda_env_spec, file, has_gpus=bool(limits["gpus"])
-            )
+        stated = environments.pop()
+        environment = stated or common
         base = environment.carried(is_local=self._is_local) if environment else None
-        is_apart = all(
-            one.is_shell if environment and not file else file and not one.is_run for one in members
-        )
-        own = None if is_apart else self._own_packages()
+        own = self._packed(packages) if _needs_own_packages(members, stated, common) else None
         carried = [one for one in (base, own) if one]
         for one in members:
             # The record of the outputs must not show an edit that is made while the job runs.
@@ -179,6 +180,7 @@ class CallPlanner:
             expected=sorted(expected),
             collation=self._collation,
             has_conda=environment is not None,
+            has_snakemake=bool(environment and environment.has_snakemake),
             user_base=str(base.folder) if base else "",
             own_packages=str(own.folder) if own else "",
         )
@@ -258,6 +260,15 @@ class CallPlanner:
         is_whole &= not (self.files.is_made(name) and Path(name).is_symlink())
         # The dot keeps a name such as ``~a`` or ``hf://a`` literal.
         return WHOLE + name if is_whole else os.path.join(".", name)  # noqa: PTH118
+
+
+def _needs_own_packages(
+    members: list[Any], stated: JobEnvironment | None, common: JobEnvironment | None
+) -> bool:
+    """Return whether a job may use the jail's Python, and so the packages beside Snakemake."""
+    if stated:
+        return any(one.is_run for one in members)
+    return not common or not (common.has_snakemake or all(one.is_shell for one in members))
 
 
 def _editable_names(carried: list[CarriedPackages], is_steady: Callable[[str], bool]) -> set[str]:

@@ -16,7 +16,6 @@ from snakemake_interface_executor_plugins.executors.base import AbstractExecutor
 from snakemake_interface_executor_plugins.settings import SharedFSUsage
 
 from noria.client.files.errors import FileChanged, FileNotSent, FileNotWritten
-from noria.native.client.executor import NativeExecutor
 from noria.native.client.future import NativeFuture
 from noria.native.client.job.installations import lines_to
 from noria.native.jail.worker import LOST
@@ -25,13 +24,13 @@ from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.inputs import is_hidden, normal_name
 from noria.workflows.files.misses import missed_by
 from noria.workflows.files.side_files import SideFiles
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 from noria.workflows.jail.guest import run_job, some
 from noria.workflows.jail.orders import JobReport
 from noria.workflows.limits import JobLimits
+from noria.workflows.opening import OpenRun, listed, open_run
 from noria.workflows.results import (
     NO_MODULE,
     clear_products,
@@ -45,11 +44,9 @@ from noria.workflows.results import (
 from noria.workflows.software.activated import JobEnvironment, activated_with, pin_file_of
 from noria.workflows.software.created import remedy_for
 from noria.workflows.software.environments import (
-    common_environment,
     lock_note,
     uses_conda,
 )
-from noria.workflows.software.packages import imported_packages
 from noria.workflows.software.reruns import common_hash, record_common
 from noria.workflows.software.settings import locale_variables
 
@@ -108,27 +105,22 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         for name in workflow.spawned_job_args_factory.get_storage_provider_envvars():
             # Only this machine reaches a storage.
             self._secrets.pop(name)
-        try:
-            self._common = common_environment(workflow.executor_settings.conda)
-        except RuleRefused as error:
-            raise WorkflowError(f"Noria cannot start: {error}") from error
         common_hash()
         self._activated: dict[str, JobEnvironment] = {}
         """The activated environment for each rule that has missed one of its programs."""
         self._undeclared = UndeclaredFiles()
         declared = {*self._secrets, *locale_variables()}
-        shared = _listed(workflow.executor_settings.files)
-        without = _listed(workflow.executor_settings.without)
-        self._packages = imported_packages(workflow, _listed(workflow.executor_settings.packages))
-        self._planner = CallPlanner(
-            self.dag, declared, shared, without, self._undeclared, self._packages.carried
-        )
-        self._native: NativeExecutor | None = None
+        shared = listed(workflow.executor_settings.files)
+        without = listed(workflow.executor_settings.without)
+        self._planner = CallPlanner(self.dag, declared, shared, without, self._undeclared)
+        self._run: OpenRun | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
         self._is_cancelled = False
         self._warned = Once()
-        self._limits = JobLimits(self._opened, self._warn_once, is_local=workflow.executor_settings.local)
+        self._limits = JobLimits(
+            lambda: self._opened().executor, self._warn_once, is_local=workflow.executor_settings.local
+        )
         self._guessed = set(self._planner.sources.unchanged())
 
     def run_job_pre(self, job: Any) -> None:
@@ -154,8 +146,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def cancel(self) -> None:
         """Stop the calls, and close the job."""
         self._is_cancelled = True
-        if self._native is not None:
-            self._native.shutdown(cancel_futures=True, stop_running=True)
+        if self._run is not None:
+            self._run.executor.shutdown(cancel_futures=True, stop_running=True)
         self._reporter.shutdown(wait=False, cancel_futures=True)
 
     def handle_job_success(self, job: Any) -> None:
@@ -164,11 +156,11 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def handle_job_error(self, job: Any) -> None:
         """Do nothing, since the logs are in place."""
 
-    def _opened(self) -> NativeExecutor:
-        if self._native is None:
+    def _opened(self) -> OpenRun:
+        if self._run is None:
             try:
                 with lines_to(lambda line: self.logger.info(f"noria: {line}")):
-                    self._native = _open(self.workflow, self._secrets, self._packages.installed)
+                    self._run = open_run(self.workflow, self._secrets, partial(self._warn_once, "opening"))
             except (Error, OSError, ValueError) as error:
                 raise WorkflowError(f"Noria cannot start: {error}") from error
             if names := ", ".join(map(repr, sorted(self._guessed))):
@@ -178,7 +170,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
             warnings.filterwarnings("ignore", category=FileNotSent)
             warnings.filterwarnings("ignore", category=FileNotWritten)
-        return self._native
+        return self._run
 
     def _start(self, info: SubmittedJobInfo) -> None:
         """Make a job's first call, or a repeat."""
@@ -189,7 +181,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             # After a crash, Snakemake then distrusts any output that has already arrived.
             job.register()
             limits = self._limits.fit(job)
-            call = self._planner.plan(job, limits, self._common or self._activated.get(job.name))
+            run = self._opened()
+            call = self._planner.plan(job, limits, run.common or self._activated.get(job.name), run.carried)
             self._announce(job.name, call.guessed)
             for one in call.carried:
                 self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
@@ -202,7 +195,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self._warn_once("", SLOW.format(count=count))
 
     def _submit(self, info: SubmittedJobInfo, call: JobCall) -> None:
-        future = self._opened().options(**call.options).submit(run_job, call.order, call.moved)
+        future = self._opened().executor.options(**call.options).submit(run_job, call.order, call.moved)
         if (file := call.options["conda"]) and str(file) not in self._warned:
             is_local = self.workflow.executor_settings.local
             if note := lock_note(file, has_gpus=bool(call.options["gpus"]), is_local=is_local):
@@ -317,32 +310,6 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def _fail(self, info: SubmittedJobInfo, message: str) -> None:
         self.logger.error(printable(message))
         self.report_job_error(info)
-
-
-def _open(workflow: Any, secrets: dict[str, str], packages: list[str]) -> NativeExecutor:
-    settings = workflow.executor_settings
-    options: dict[str, Any] = {
-        # Only a view takes hidden paths.
-        "files": [name for name in _listed(settings.files) if not is_hidden(normal_name(name))],
-        "packages": packages,
-        "connect": _listed(settings.connect) or None,
-        "env": {name: value for name, value in locale_variables().items() if name not in secrets},
-        "secrets": secrets,
-        "mirror": True,
-        "logs": False,
-        "progress": False,
-    }
-    if not settings.local:
-        miners = _listed(settings.miners) or None
-        labels = _listed(settings.labels) or None
-        return NativeExecutor(settings.budget, miners=miners, labels=labels, title="snakemake", **options)
-    if settings.budget or settings.miners or settings.labels:
-        raise ValueError("--noria-local takes no budget, miners or labels: remove one of them")
-    return NativeExecutor.local(**options)
-
-
-def _listed(text: str | None) -> list[str]:
-    return [entry.strip() for entry in (text or "").split(",") if entry.strip()]
 
 
 def _prepare_local_conda(workflow: Any) -> None:

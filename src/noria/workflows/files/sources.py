@@ -39,7 +39,7 @@ class ProjectSources:
         self, is_written: Callable[[str], bool], started: float, without: Collection[str] = ()
     ) -> None:
         self._versions: dict[str, tuple[int, int]] = {}
-        self.tracked = _tracked()
+        self.tracked = tracked_files()
         """The files that git tracks; None without a repository."""
         room = BYTES_MAX
         for name, size, time_ns in _candidates(without, self.tracked):
@@ -66,7 +66,7 @@ def _candidates(without: Collection[str], tracked: set[str] | None) -> list[tupl
     return sorted(rows, key=lambda row: (row[0].count("/"), row[1], row[0]))
 
 
-def _tracked() -> set[str] | None:
+def tracked_files() -> set[str] | None:
     """Return the files that git tracks below the working folder; None if that lies in no repository."""
     if not any((folder / ".git").exists() for folder in (Path.cwd(), *Path.cwd().parents)):
         return None

@@ -249,6 +249,7 @@ def _variables(order: JobOrder) -> dict[str, str]:
         python = os.path.join(variables["CONDA_PREFIX"], "bin", "python")
         if os.access(python, os.X_OK):
             variables[PYTHON_VARIABLE] = python
+            variables[JAIL_PYTHON_VARIABLE] = python if order["has_snakemake"] else sys.executable
     return variables
 
 

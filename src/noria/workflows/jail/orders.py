@@ -99,8 +99,8 @@ class JobOrder(TypedDict):
         Paths outside the project that the steps name, and that the user's machine has.
     collation
         The locale by which the user's programs sort; empty if they sort by code points.
-    has_conda
-        Whether the call has a conda environment.
+    has_conda, has_snakemake
+        Whether the call has a conda environment, and whether the user's Snakemake runs from that.
     user_base, own_packages
         The folders with the carried packages of that environment, and of the one that runs Snakemake, if any.
     """
@@ -118,5 +118,6 @@ class JobOrder(TypedDict):
     expected: list[str]
     collation: str
     has_conda: bool
+    has_snakemake: bool
     user_base: str
     own_packages: str

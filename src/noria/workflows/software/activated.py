@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+import subprocess
+import sys
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache
@@ -24,6 +26,8 @@ from noria.workflows.files.listing import STATE
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack, packages_in
 
 RECORDS: Final = "conda-meta"
+CONDA_SECONDS: Final = 60
+USE_FILE: Final = "name a .yaml file in the rule"
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -33,12 +37,21 @@ class _Record(msgspec.Struct, frozen=True):
     files: tuple[str, ...] = ()
 
 
+class _Info(msgspec.Struct, frozen=True):
+    root_prefix: str
+    envs_dirs: tuple[str, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class JobEnvironment:
-    """The `file` from which miners install an environment, and its `prefix` if this machine has it."""
+    """The `file` from which miners install an environment, and its `prefix` if this machine has it.
+
+    If it `has_snakemake`, this process runs from it, and so its Python also serves scripts and blocks.
+    """
 
     file: Path
     prefix: Path | None = None
+    has_snakemake: bool = False
 
     def carried(self, *, is_local: bool) -> CarriedPackages | None:
         """Return the prefix's packages that the lock lacks. Raise `RuleRefused` or `InvalidOption`."""
@@ -64,6 +77,29 @@ def _release(stem: str) -> tuple[str, ...]:
     """Return the name and the version with which the name of a wheel or of its metadata begins."""
     name, *rest = stem.split("-")
     return normalised(name), *rest[:1]
+
+
+def launching_prefix() -> Path | None:
+    """Return the activated environment's folder if Snakemake runs from there."""
+    prefix = activated_with(["python"])
+    return prefix if prefix and prefix.resolve() == Path(sys.prefix).resolve() else None
+
+
+def named_prefix(name: str) -> Path:
+    """Return the folder of the environment that conda knows by a name, or raise `RuleRefused`."""
+    try:
+        done = subprocess.run(
+            ["conda", "info", "--json"], capture_output=True, timeout=CONDA_SECONDS, check=True
+        )
+        info = msgspec.json.decode(done.stdout, type=_Info)
+    except (OSError, subprocess.SubprocessError, msgspec.MsgspecError) as error:
+        raise RuleRefused(
+            f"conda cannot be asked for its environment {name!r} ({error}): {USE_FILE}"
+        ) from error
+    folders = [Path(info.root_prefix)] if name == "base" else [Path(one, name) for one in info.envs_dirs]
+    if found := next((folder for folder in folders if (folder / RECORDS).is_dir()), None):
+        return found
+    raise RuleRefused(f"this machine has no conda environment {name!r}: create it, or {USE_FILE}")
 
 
 def activated_with(programs: Iterable[str]) -> Path | None:

@@ -7,6 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from snakemake.deployment.conda import CondaEnvNameSpec
 from snakemake.logging import logger
 
 from noria.native.client.conda.option import CondaLocks
@@ -17,8 +18,8 @@ from noria.native.conda.channels import own_channels, public_url
 from noria.primitives.system import is_linux
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name
-from noria.workflows.software.activated import JobEnvironment, pin_file_of
-from noria.workflows.software.environments import environment_file
+from noria.workflows.software.activated import JobEnvironment, named_prefix, pin_file_of
+from noria.workflows.software.environments import environment_file, uses_conda
 from noria.workflows.software.reruns import MinersEnvironment
 
 CREATE: Final = (
@@ -32,9 +33,13 @@ ACTIVATE: Final = (
 UNUSABLE: Final = "Miners cannot have a copy of the environment that Snakemake creates here, because {reason}"
 
 
-def as_created(dag: Any, spec: Any, file: Path, *, has_gpus: bool) -> JobEnvironment:
-    """Return that environment if miners can have the same, and otherwise the `file`."""
-    found = _created(dag, spec, file, has_gpus=has_gpus)
+def own_environment(job: Any, *, has_gpus: bool) -> JobEnvironment | None:
+    """Return the environment of a job's ``conda:``, as this machine has it if miners can have the same."""
+    if not uses_conda(job.dag.workflow) or not (spec := job.conda_env_spec):
+        return None
+    if (file := environment_file(job)) is None:
+        return _existing(spec)
+    found = _created(job.dag, spec, file, has_gpus=has_gpus)
     return found if isinstance(found, JobEnvironment) else JobEnvironment(file)
 
 
@@ -46,6 +51,13 @@ def remedy_for(error: BaseException, job: Any, *, has_gpus: bool) -> str:
         return ACTIVATE
     found = _created(job.dag, job.conda_env_spec, file, has_gpus=has_gpus)
     return found if isinstance(found, str) else ""
+
+
+@cache
+def _existing(spec: Any) -> JobEnvironment:
+    """Return the environment of this machine that a rule gives by its name or its folder."""
+    prefix = named_prefix(spec.name) if isinstance(spec, CondaEnvNameSpec) else Path(spec.path)
+    return JobEnvironment(pin_file_of(prefix), prefix)
 
 
 @cache

@@ -16,6 +16,7 @@ from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name, read_code
 from noria.workflows.software.activated import JobEnvironment, lasting_copy, pin_file_of
 
+NO_ENVIRONMENT: Final = "none"
 YAML_SUFFIXES: Final = [".yaml", ".yml"]
 PIN_SUFFIX: Final = ".linux-64.pin.txt"
 
@@ -26,12 +27,10 @@ def uses_conda(workflow: Any) -> bool:
 
 
 def environment_file(job: Any) -> Path | None:
-    """Return the file of a job's conda environment, or its pin file. Raise `RuleRefused` if it has none."""
+    """Return the file of a job's conda environment, or its pin file. May raise `RuleRefused`."""
     workflow = job.dag.workflow
-    if not uses_conda(workflow) or not (spec := job.conda_env_spec):
+    if not uses_conda(workflow) or not isinstance(spec := job.conda_env_spec, CondaEnvFileSpec):
         return None
-    if not isinstance(spec, CondaEnvFileSpec):
-        raise RuleRefused("its conda: names an environment of this machine: name a .yaml file in its place")
     cache = workflow.sourcecache
     if cache.exists(spec.file.replace_suffix(YAML_SUFFIXES, ".post-deploy.sh")):
         raise RuleRefused("its environment has a post-deploy script, which miners do not run: use packages")
@@ -45,7 +44,7 @@ def environment_file(job: Any) -> Path | None:
 
 def common_environment(setting: str | None) -> JobEnvironment | None:
     """Return the file for rules without an environment. The setting is a file, or an environment's folder."""
-    if not setting:
+    if not setting or setting == NO_ENVIRONMENT:
         return None
     path = Path(setting).expanduser()
     if not path.exists():

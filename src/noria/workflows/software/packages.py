@@ -9,8 +9,10 @@ import shutil
 import sys
 import sysconfig
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import distributions
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,13 +20,19 @@ from packaging.requirements import Requirement
 
 from noria.native.calls import PLATFORMS, SENT
 from noria.native.client.dependencies.installed import PackageOrigin, installed_in, providers
+from noria.native.client.dependencies.requirements import PackageResolver
+from noria.work.capture.origins import CannotTravel
 from noria.work.distributions import applies, declared_by, normalised, parse
 from noria.workflows.files.inputs import DOCUMENT_SUFFIXES, normal_name, strings_in, words_of
+from noria.workflows.files.sources import tracked_files
+from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import NO_SOURCES, LocalPackage, files_below, packages_in
 from noria.workflows.software.environments import uses_conda
 from noria.workflows.software.imports import imported_names, own_files
 
 MAIN_MODULE: Final = re.compile(r"\bpython[\d.]*\s+-m\s+([\w.]+)")
+SCANNED_MAX: Final = 2000
+"""So many files take about a second to read."""
 JUPYTER: Final = ("ipykernel", "nbconvert", "papermill")
 """Those of these that are installed run a notebook."""
 
@@ -37,17 +45,23 @@ class OwnPackages:
     carried: list[LocalPackage]
 
 
-def imported_packages(workflow: Any, named: Iterable[str] = ()) -> OwnPackages:
-    """Return the packages that the rules may import, whose programs they may start, or that are `named`."""
+def imported_packages(
+    workflow: Any, named: Iterable[str] = (), common: JobEnvironment | None = None
+) -> OwnPackages:
+    """Return the packages that the rules may import, whose programs they may start, or that are `named`.
+
+    Rules without their own environment have the `common` one.
+    """
     names: set[str] = set()
     sources: list[Path] = []
     texts: list[str] = []
-    for rule in workflow.rules:
-        if workflow.is_local(rule):
+    for rule in filterfalse(workflow.is_local, workflow.rules):
+        is_own = uses_conda(workflow) and rule.conda_env
+        has_conda = is_own or common
+        if rule.norun or (common and common.has_snakemake and not is_own):
             continue
-        has_conda = uses_conda(workflow) and rule.conda_env
         if rule.shellcmd:
-            if not workflow.executor_settings.conda and not has_conda:
+            if not has_conda:
                 for module in MAIN_MODULE.findall(rule.shellcmd):
                     names.add(module.partition(".")[0])
                     sources += own_files(f"{module}.__main__", Path.cwd() / "main")
@@ -55,11 +69,16 @@ def imported_packages(workflow: Any, named: Iterable[str] = ()) -> OwnPackages:
                 texts += [rule.shellcmd, *strings_in(list(rule.params))]
         elif rule.wrapper or rule.notebook or str(rule.script).endswith(".py"):
             names.add("snakemake")
-            if (file := rule.script or rule.notebook) and not has_conda:
+            # An environment may have no Python, and then leaves a script to Snakemake's.
+            if (file := rule.script or rule.notebook) and not is_own:
                 sources.append(Path(rule.basedir.join(str(file)).get_path_or_uri(secret_free=True)))
         elif not rule.script:
             names.update(("snakemake", "cloudpickle"))
             sources += [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
+    if sources:
+        # Code also reaches the project's other files through `sys.path` or a subprocess.
+        tracked = (name for name in tracked_files() or () if NO_SOURCES.isdisjoint(name.split("/")))
+        sources += map(Path, sorted(name for name in tracked if name.endswith(".py"))[:SCANNED_MAX])
     if any(source.suffix in DOCUMENT_SUFFIXES for source in sources):
         names.update(JUPYTER)
     names |= imported_names(sources)
@@ -68,6 +87,7 @@ def imported_packages(workflow: Any, named: Iterable[str] = ()) -> OwnPackages:
     for name in _packages_with_programs(texts):
         search.add_requirement(Requirement(name))
     search.add_words({word for text in texts for word in words_of(text)})
+    search.add_optional()
     return OwnPackages(sorted(search.installed), [search.local[name] for name in sorted(search.carried)])
 
 
@@ -132,6 +152,13 @@ class _PackageSearch:
             if name in self.local and name not in self.carried:
                 self.carried.add(name)
                 self.add_modules(imported_names(_code_of(package)))
+
+    def add_optional(self) -> None:
+        """Add what the packages use if it is installed, as pandas does openpyxl. It can change a result."""
+        # The executor reports a wrong entry of the user's.
+        with suppress(CannotTravel):
+            for name in PackageResolver(sorted(self.installed)).resolve(()).optional - self.local.keys():
+                self.add_requirement(Requirement(name))
 
     def _add_owners(self, module: str) -> bool:
         owners = [name for name, modules in self._modules.items() if module in modules]

@@ -1,0 +1,93 @@
+"""Opens a run's `NativeExecutor`, with the software for the rules that name no environment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from noria.native.client.executor import NativeExecutor
+from noria.primitives.errors import InvalidOption
+from noria.workflows.errors import RuleRefused
+from noria.workflows.files.inputs import is_hidden, normal_name
+from noria.workflows.software.activated import JobEnvironment, launching_prefix, pin_file_of
+from noria.workflows.software.carried import LocalPackage
+from noria.workflows.software.environments import common_environment, uses_conda
+from noria.workflows.software.packages import imported_packages
+from noria.workflows.software.settings import locale_variables
+
+LAUNCHING: Final = (
+    "rules without conda: get exactly the packages of {prefix}, unless you pass --noria-conda none"
+)
+NOT_LAUNCHING: Final = (
+    "rules without conda: get the miners' programs and PyPI's builds of your packages, whose results can "
+    "differ from those in {prefix}, because {reason}"
+)
+REFUSED: Final = "no miner that answers allows all its channels (their owners can add them to --native-conda)"
+
+
+@dataclass(frozen=True, slots=True)
+class OpenRun:
+    """An `executor`, the `common` environment of its rules, and the `carried` packages beside Snakemake."""
+
+    executor: NativeExecutor
+    common: JobEnvironment | None
+    carried: tuple[LocalPackage, ...]
+
+
+def open_run(workflow: Any, secrets: dict[str, str], warn: Callable[[str], None]) -> OpenRun:
+    """Open an executor. Its job on the network opens only with the first call."""
+    settings = workflow.executor_settings
+    rules = (rule for rule in workflow.rules if not workflow.is_local(rule))
+    is_needed = not settings.conda and not all(uses_conda(workflow) and rule.conda_env for rule in rules)
+    if is_needed and (prefix := launching_prefix()):
+        try:
+            run = _open_in(workflow, secrets, JobEnvironment(pin_file_of(prefix), prefix, has_snakemake=True))
+        except (RuleRefused, InvalidOption) as error:
+            warn(NOT_LAUNCHING.format(prefix=prefix, reason=error))
+        else:
+            warn(LAUNCHING.format(prefix=prefix))
+            return run
+    return _open(workflow, secrets, common_environment(settings.conda))
+
+
+def listed(text: str | None) -> list[str]:
+    """Return the entries of a setting."""
+    return [entry.strip() for entry in (text or "").split(",") if entry.strip()]
+
+
+def _open_in(workflow: Any, secrets: dict[str, str], environment: JobEnvironment) -> OpenRun:
+    """Act like `_open`, but raise at once if miners cannot have the environment."""
+    environment.carried(is_local=workflow.executor_settings.local)
+    run = _open(workflow, secrets, environment)
+    try:
+        if run.executor.options(conda=environment.file)._is_refused():
+            raise RuleRefused(REFUSED)
+    except BaseException:
+        run.executor.shutdown()
+        raise
+    return run
+
+
+def _open(workflow: Any, secrets: dict[str, str], common: JobEnvironment | None) -> OpenRun:
+    settings = workflow.executor_settings
+    packages = imported_packages(workflow, listed(settings.packages), common)
+    options: dict[str, Any] = {
+        # Only a view takes hidden paths.
+        "files": [name for name in listed(settings.files) if not is_hidden(normal_name(name))],
+        "packages": packages.installed,
+        "connect": listed(settings.connect) or None,
+        "env": {name: value for name, value in locale_variables().items() if name not in secrets},
+        "secrets": secrets,
+        "mirror": True,
+        "logs": False,
+        "progress": False,
+    }
+    if not settings.local:
+        choice = {"miners": listed(settings.miners) or None, "labels": listed(settings.labels) or None}
+        executor = NativeExecutor(settings.budget, title="snakemake", **options | choice)
+    elif settings.budget or settings.miners or settings.labels:
+        raise ValueError("--noria-local takes no budget, miners or labels: remove one of them")
+    else:
+        executor = NativeExecutor.local(**options)
+    return OpenRun(executor, common, tuple(packages.carried))
