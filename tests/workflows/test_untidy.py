@@ -130,8 +130,9 @@ class Job(SimpleNamespace):
 
 
 def _files(undeclared: UndeclaredFiles, *jobs: Job, **config: str) -> WorkflowFiles:
-    rule = SimpleNamespace(is_producer=lambda name: name == "results/old-link")
+    rule = SimpleNamespace(is_producer=lambda name: name == "results/old-link", conda_env=None)
     workflow = SimpleNamespace(config=config, rules=[rule], included=[], configfiles=[])
+    workflow.executor_settings = SimpleNamespace(conda=None)
     dag = SimpleNamespace(jobs=jobs, workflow=workflow, needrun=lambda _: False)
     return WorkflowFiles(dag, undeclared)
 
@@ -168,6 +169,8 @@ def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
         *("results/a.PY", "results/a.py.", "results/a.R", "results/.git/config", "data/a;ls", "data/-rf"),
         *("data/raw.csv", "results/out", "results/out/a", "results/old-link/a", "Makefile", "pyproject.toml"),
         *("../far/a", "results/../../far/a", str(tmp_path / "far/a"), ".noria-up-1/far/a", "data/\0", ""),
+        *("results/a.ipynb", "results/a.qmd", "results/HEAD", "data-1.dist-info/RECORD", "data/" + "a" * 256),
+        ("results/" + "a/" * 1500 + "a", FOLDER, 0o755, ""),
         ("results/program", 3, 0o755, ""),
         ("results/link", 3, 0o777, "/etc"),
         ("profiles", FOLDER, 0o755, ""),
@@ -178,6 +181,28 @@ def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
     after = {name: one for name, one in tree_of(tmp_path).items() if "side_folder" not in name}
     after = {name: one for name, one in after.items() if ".snakemake" not in name}
     assert after == before | {"own/results/a.csv": after["own/results/a.csv"]}
+
+
+def test_a_miner_removes_only_the_folders_that_it_has_made():
+    Path("../empty").mkdir()
+    undeclared = UndeclaredFiles()
+    for size in FOLDER, FOLDER, REMOVED:
+        _take(undeclared, [(name, size, 0o755, "") for name in ("../empty", "data/made")])
+        assert Path("data/made").exists() == (size == FOLDER)
+    assert Path("../empty").exists()
+
+
+def test_what_lies_behind_a_link_among_the_results_is_no_result():
+    _write({"data/raw.csv": "old", "results/a": ""})
+    Path("results/raw").symlink_to(Path("data").absolute())
+    _take(UndeclaredFiles(), ["results/raw/raw.csv"])
+    assert Path("data/raw.csv").read_text() == "old"
+
+
+def test_a_side_folder_that_is_a_link_has_no_files():
+    Path("../side_folder").symlink_to(Path.cwd())
+    assert not _take(UndeclaredFiles(), ["results/a"]).returned
+    assert Path("0").exists()
 
 
 def test_a_returned_file_is_replaced_until_the_user_edits_it():

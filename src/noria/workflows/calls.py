@@ -30,7 +30,7 @@ from noria.workflows.files.listing import (
 from noria.workflows.files.misses import MissedPaths
 from noria.workflows.files.sources import ProjectSources
 from noria.workflows.files.undeclared import UndeclaredFiles
-from noria.workflows.jail.orders import JobOrder, Missed
+from noria.workflows.jail.orders import JobOrder, Listed, Missed
 from noria.workflows.limits import layers_of
 from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, files_below, pack
@@ -50,7 +50,7 @@ class JobCall:
     `guessed` has the undeclared paths that it gets because its code names them, and `sent` all that it gets.
     `words` may be the names of other files. `turn` is that of `UndeclaredFiles` when the call was planned.
     Miners have made its `intermediate` inputs, so it may also change or remove them.
-    The `carried` packages are among its files.
+    The `carried` packages are among its files. `listed` has the rows of its listing that no miner has chosen.
     """
 
     options: dict[str, Any]
@@ -62,6 +62,7 @@ class JobCall:
     turn: int
     intermediate: set[str]
     carried: list[CarriedPackages]
+    listed: list[Listed]
 
 
 def members_of(job: Any) -> list[Any]:
@@ -137,7 +138,7 @@ class CallPlanner:
         }
         texts = [word for each in planned.values() for word in each.words]
         sources = [name for each in planned.values() for name in each.sources]
-        named = named_paths(texts, sources, inputs, self.files.is_made)
+        named = named_paths(texts, sources, inputs, self.files.is_written)
         for each in planned.values():
             known = {*self._declared, *self.variables, *each.step["env"]}
             refuse_set(self._snakefiles, known)
@@ -147,8 +148,10 @@ class CallPlanner:
         named.listed |= set(filter(os.path.isdir, missed))
         is_steady = self.files.is_steady
         sent = inputs | sendable(named, lambda name: name not in products and is_steady(name))
-        wanted = (name for name in missed - products if name in named.outside or Path(name).is_file())
-        sent |= set(filter(is_steady, wanted))
+        sent |= set(filter(is_steady, filter(os.path.isfile, missed - products)))
+        # A miner may miss any listed folder, but that must not lift the ban on secrets.
+        far = (missed & named.outside) - products
+        sent |= {name for name in far if self.files.is_offered(name, far, set())}
         editable = _editable_names(carried, is_steady)
         sent |= editable
         listing = self._listing(named, sent, products)
@@ -162,7 +165,8 @@ class CallPlanner:
         sent = declared | guessed
         # What lies beside an outside file has a stand-in, and is sent if the job then misses it.
         expected = named.outside - cached - {name for name, _, _, _ in listing.rows}
-        # This comes last, because a link that a miner has reported must not choose a file to send.
+        listed = list(listing.rows)
+        # This comes last, because a path that a miner has reported must not choose a file to send.
         growing = self._undeclared.amend(listing, products)
         sent |= self._sources_beside(sent)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
@@ -211,13 +215,14 @@ class CallPlanner:
             turn,
             intermediate,
             carried,
+            listed,
         )
 
     def learn(self, job: Any, call: JobCall, missed: Missed) -> bool:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
         words = call.words | set(call.order["expected"])
         is_offered = partial(self.files.is_offered, words=words, tracked=self.sources.tracked or set())
-        return self._missed.learn(job, missed, call.order, is_offered)
+        return self._missed.learn(job, missed, call.order | {"listing": call.listed}, is_offered)
 
     def _is_written(self, name: str) -> bool:
         return (

@@ -27,6 +27,7 @@ from noria.workflows.errors import RuleRefused
 from noria.workflows.files.misses import missed_by
 from noria.workflows.files.side_files import SideFiles
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
+from noria.workflows.jail.changes import UNDECLARED_MAX
 from noria.workflows.jail.guest import run_job, some
 from noria.workflows.jail.orders import JobReport
 from noria.workflows.limits import JobLimits
@@ -262,28 +263,33 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 ends.append(NEVER_RETURNED.format(names=some(lost)))
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
-        report = msgspec.convert(future.result(), JobReport)
         try:
-            returned = self._take_side_files(info.job.name, call, report)
-            restore_details(members, call.sent | returned, report)
-        except RuleRefused as refusal:
-            self._fail(info, f"{info.job.name} failed on Noria: {refusal}")
-            return
-        for job, own in zip(members, report["measures"], strict=True):
-            record_common(job)
-            if job.benchmark:
-                write_benchmark(job, own)
-        self.report_job_success(info)
+            self._accept(info.job, call, msgspec.convert(future.result(), JobReport))
+        except Exception as problem:
+            # A miner chooses every value of the report, and must not end the other jobs by that.
+            self._fail(info, f"{info.job.name} failed on Noria: {reason_of(problem)}")
+        else:
+            self.report_job_success(info)
+        finally:
+            shutil.rmtree(call.order["side_folder"], ignore_errors=True)
+
+    def _accept(self, job: Any, call: JobCall, report: JobReport) -> None:
+        """Apply the report of a job whose outputs have arrived."""
+        if len(report["changes"]) > UNDECLARED_MAX:
+            raise RuleRefused("its miner reports more changes than a job can make: run it again")
+        members = members_of(job)
+        returned = self._take_side_files(job.name, call, report)
+        restore_details(members, call.sent | returned, report)
+        for member, measures in zip(members, report["measures"], strict=True):
+            record_common(member)
+            if member.benchmark:
+                write_benchmark(member, measures)
 
     def _take_side_files(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
         """Return the undeclared files that a job has added to the project. May raise `RuleRefused`."""
-        folder = Path(call.order["side_folder"])
         right_to = partial(self._planner.files.right_to, words=call.words, intermediate=call.intermediate)
         files = SideFiles(self._undeclared, report, call.turn, right_to)
-        try:
-            files.take(folder)
-        finally:
-            shutil.rmtree(folder, ignore_errors=True)
+        files.take(Path(call.order["side_folder"]))
         if files.stale and self._planner.files.has_local_work():
             raise RuleRefused(STALE.format(names=some(files.stale)))
         for text, paths in (NOT_RETURNED, files.lost), (CLASHED, files.clashed):

@@ -134,6 +134,8 @@ def place_logs(jobs: Sequence[Any], kept: Path) -> list[str]:
     ends = []
     for name in dict.fromkeys(normal_name(file) for job in jobs for file in job.log):
         if (copy := kept / sent_name(name_from(Path.cwd(), name))).is_file():
+            # Another job may have returned this log as a link, which a move from another disk would follow.
+            Path(name).unlink(missing_ok=True)
             shutil.move(copy, name)
             if lines := _last_lines(Path(name)):
                 ends.append("\n| ".join([f"The end of {name}:", *lines]))

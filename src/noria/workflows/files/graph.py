@@ -63,6 +63,7 @@ class WorkflowFiles:
         self._product_folders = set(map(os.path.dirname, made)) & self._result_folders
         workflow = self._dag.workflow
         code = [*(one.get_path_or_uri(secret_free=True) for one in workflow.included), *workflow.configfiles]
+        code += _environment_files(workflow)
         sources = [
             *map(normal_name, code),
             *filterfalse(self.is_made, self._of_miners | self._of_local_rules),
@@ -137,9 +138,21 @@ class WorkflowFiles:
 
     def is_result(self, name: str) -> bool:
         """Return whether a path lies in a folder that has miners' products, and no input or Snakefile."""
-        folders = steps_of(key_of(name))[:-1]
-        return any(one in self._product_folders and one not in self._source_folders for one in folders)
+        for folder in reversed(steps_of(key_of(name))[:-1]):
+            if folder in self._product_folders and folder not in self._source_folders:
+                return True
+            # A link among results may lead to any of the user's data.
+            if os.path.islink(folder):  # noqa: PTH114 - it never raises
+                break
+        return False
 
     def has_local_work(self) -> bool:
         """Return whether a rule has yet to run on this machine."""
         return any(self._dag.needrun(job) and not self._dag.finished(job) for job in self._local_jobs)
+
+
+def _environment_files(workflow: Any) -> list[str]:
+    """Return the files that choose packages, which this machine may install too."""
+    rules = (rule for rule in workflow.rules if isinstance(rule.conda_env, str | Path))
+    files = [rule.basedir.join(str(rule.conda_env)).get_path_or_uri(secret_free=True) for rule in rules]
+    return [name for name in (*files, workflow.executor_settings.conda) if name and Path(name).is_file()]

@@ -13,10 +13,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import filterfalse, islice
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.files.listing import is_inside
 
 INDEX_SUFFIXES: Final = (
@@ -115,11 +116,11 @@ def starts_of(name: str) -> set[str]:
 
 
 def named_paths(
-    words: Iterable[str], scripts: Iterable[str], inputs: Iterable[str], is_made: Callable[[str], bool]
+    words: Iterable[str], scripts: Iterable[str], inputs: Iterable[str], is_written: Callable[[str], bool]
 ) -> NamedPaths:
     """Return the paths that `words` name, the code near these and `scripts`, and the indexes of `inputs`.
 
-    Code that `is_made` by a rule names nothing, or a miner could choose the files that it gets.
+    Code that `is_written` by a rule, in any run, names nothing, or a miner could choose its own files.
     """
     named = NamedPaths()
     words = set(words)
@@ -132,7 +133,7 @@ def named_paths(
         named.files.update(filter(os.path.isfile, indexes))
     started = (name for name in named.files if name.endswith(CODE_SUFFIXES + DOCUMENT_SUFFIXES))
     code = {*map(normal_name, scripts), *started}
-    named.code.update(filterfalse(is_made, code))
+    named.code.update(name for name in code if not any(map(is_written, steps_of(name))))
     named.files |= code
     for name in named.code:
         folder = Path(name).parent

@@ -22,7 +22,7 @@ from noria.client.files.declared import DeclaredOutputs
 from noria.client.files.delivery.backups import Backups, digest_of
 from noria.client.files.outside import OutsideNames
 from noria.primitives.errors import InvalidOption
-from noria.workflows.files.inputs import CODE_SUFFIXES, is_hidden
+from noria.workflows.files.inputs import CODE_SUFFIXES, DOCUMENT_SUFFIXES, PATH_LENGTH_MAX, is_hidden
 from noria.workflows.files.undeclared import (
     REMODED,
     RETURNED,
@@ -35,11 +35,14 @@ from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport
 from noria.workflows.results import restore_mode, restore_time
 
 SIZE_MAX: Final = 1 << 40
+NAME_BYTES_MAX: Final = 255
 PLAIN_NAME: Final = re.compile(r"(?!-)(?!.*[/ ]-)[\w ./,+=@%:#()\[\]-]+")
 """A name may become a wildcard, and so a part of a local rule's command."""
-READ_UNASKED: Final = re.compile(r"(\A|/)(profiles(/|\Z)|snakefile\Z)|\.(smk|pin\.txt|linux-.*\.lock)\Z")
-"""Snakemake and Noria take rules, settings and packages from such files."""
-SUFFIXES: Final = tuple(suffix.lower() for suffix in (*CODE_SUFFIXES, *output.CODE_SUFFIXES))
+READ_UNASKED: Final = re.compile(
+    r"(\A|/)(profiles(/|\Z)|(snakefile|head)\Z)|\.(smk|pin\.txt|linux-.*\.lock)\Z|\.(dist|egg)-info(/|\Z)"
+)
+"""Snakemake, Python and Noria take rules, settings and packages from these. ``HEAD`` makes a repository."""
+SUFFIXES: Final = tuple(map(str.lower, (*CODE_SUFFIXES, *DOCUMENT_SUFFIXES, *output.CODE_SUFFIXES)))
 
 
 class WriteRight(Enum):
@@ -85,6 +88,7 @@ class SideFiles:
         new = {name: Record(REMODED, now, modes[name] & 0o777) for name in here}
         changes = enumerate(self._report["changes"])
         rows = [(key_of(change[0]), index, change) for index, change in changes if _is_plausible(change)]
+        odd = [change[0][:PATH_LENGTH_MAX] for change in self._report["changes"] if not _is_plausible(change)]
         absent = {name for name, _, _ in rows if not os.path.lexists(name)}
         # A folder can only be removed, or closed, after its files.
         for name, index, (_, size, mode, text) in sorted(rows, reverse=True):
@@ -101,12 +105,12 @@ class SideFiles:
         self._record.note(new)
         self.returned = set(filter(self._record.has_returned, new))
         lost = {name for name, record in new.items() if self._is_lost(name, record)}
-        self.lost = sorted(lost - {name.rpartition("/")[0] for name in lost} - {*self.clashed})
-        self.stale = [name for name in sorted(lost) if new[name].size >= 0 and Path(name).is_file()]
+        self.lost = sorted(lost - {name.rpartition("/")[0] for name in lost} - {*self.clashed}) + odd
+        self.stale = sorted(filter(os.path.isfile, (name for name in lost if new[name].size >= 0)))
 
     def _has_written(self, name: str, copy: Path, mode: int) -> bool:
         """Put a file's `copy`, or its new end, into place if the job may do that. Return whether so."""
-        if copy.is_symlink() or not copy.is_file():
+        if not _is_own_file(copy):
             return False
         if name in self._appended:
             return self._append(name, copy)
@@ -137,12 +141,13 @@ class SideFiles:
         return True
 
     def _add_folder(self, name: str, mode: int, *, is_new: bool) -> Record | None:
-        """Create a folder, unless its files have done so. Return its record if it is there."""
+        """Create a folder, unless its files have done so. Return its record if a job has made it."""
         if is_new and (Path(name).is_dir() or self._right_to(name) != WriteRight.NONE):
             path = _checked_place(f"{name}/new").parent
             path.mkdir(parents=True, exist_ok=True)
             restore_mode(path, mode)
-        return RETURNED_FOLDER if Path(name).is_dir() else None
+        is_made = is_new or self._record.get(name) == RETURNED_FOLDER
+        return RETURNED_FOLDER if is_made and Path(name).is_dir() else None
 
     def _remove(self, name: str) -> None:
         if self._is_open(name):
@@ -152,7 +157,7 @@ class SideFiles:
             Path(name).rmdir()
 
     def _is_same(self, name: str, copy: Path) -> bool:
-        is_whole = name not in self._appended and copy.is_file() and not copy.is_symlink()
+        is_whole = name not in self._appended and _is_own_file(copy)
         is_current = Path(name).is_file() and not self._record.holds(name)
         return is_whole and is_current and filecmp.cmp(name, copy, shallow=False)
 
@@ -191,11 +196,20 @@ def _checked_place(name: str) -> Path:
     return path
 
 
+def _is_own_file(copy: Path) -> bool:
+    """Return whether a path in the side folder is a file there, and not one of the user's behind a link."""
+    return copy.is_file() and not copy.is_symlink() and not copy.parent.is_symlink()
+
+
 def _is_normal(name: str) -> bool:
-    return name.isprintable() and len(name) < 4096 and name == os.path.normpath(name) and name != "."
+    """Return whether later jobs could lay a stand-in of this name."""
+    if len(name) > PATH_LENGTH_MAX or not name.isprintable():
+        return False
+    fits = all(len(part.encode()) <= NAME_BYTES_MAX for part in name.split("/"))
+    return fits and name == os.path.normpath(name) and name != "."
 
 
 def _is_plausible(change: Change) -> bool:
     name, size, _, text = change
     has_size = 0 <= size <= SIZE_MAX or size in (REMOVED, FOLDER)
-    return _is_normal(name) and text.isprintable() and len(text) < 4096 and has_size
+    return _is_normal(name) and text.isprintable() and len(text) <= PATH_LENGTH_MAX and has_size
