@@ -6,10 +6,12 @@ from contextlib import suppress
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from packaging.requirements import Requirement
 
 from noria.native.client.conda import lock_of
 from noria.native.client.conda.channel_names import ChannelNames
 from noria.native.client.conda.lock_files import TITLE, parse_lock
+from noria.native.client.conda.pip_section import requirements_of
 from noria.native.client.conda.recipes import CondaRecipe, RecipeError, read_text, recipe_of_text
 from noria.native.client.conda.solving import stated_lock
 from noria.primitives.errors import InvalidOption
@@ -161,6 +163,18 @@ PIECES = [
     *("@EXPLICIT\n", f"{URL}/a-1-0.conda", f"#{SHA}", "&a ", "*a", "!!set ", "? ", '"\\U99999999"', "---\n"),
     *"[]{}:,-#/%|>' \n",
 ]
+
+
+PIP_PIECES = ["-r ", "-e ", "--hash=", "a", "own.txt", "==1.0", "; os_name", "://", ".whl", *"[]@#.\\\0'/ \n"]
+
+
+@given(st.lists(st.sampled_from(PIP_PIECES) | st.text(max_size=3), max_size=12).map("".join))
+def test_any_line_for_pip_gives_plain_requirements_or_a_named_error(tmp_path_factory, text):
+    folder = tmp_path_factory.getbasetemp()
+    (folder / "own.txt").write_text(text)
+    with suppress(RecipeError):
+        requirements, _ = requirements_of([text, "-r own.txt"], folder)
+        assert not any(Requirement(line).url or line.startswith("-") for line in requirements)
 
 
 @given(st.lists(st.sampled_from(PIECES) | st.text(max_size=3), max_size=25).map("".join))
