@@ -27,6 +27,16 @@ OUTSIDE = """
         log: FAR + "/fails.log"
         shell: "echo the reason > {log}; false"
 """
+LINKS = """
+    rule reads:
+        input: "links", "reference"
+        output: "read"
+        shell: "(cat links/* reference/*; find links -type l | sort) > {output}"
+    rule links:
+        input: "fastq", "../data"
+        output: directory("links"), directory("reference")
+        shell: "mkdir links; ln -s ../fastq/a.fq ../../data/b.csv links; ln -s ../data reference"
+"""
 FILES = {"../data/a.csv": "a\n", "../data/a.meta": "meta\n", "../data/b.csv": "b\n", "../tables/t": ""}
 
 
@@ -45,3 +55,17 @@ def test_outside_files_are_as_in_a_local_run(tmp_path):
     assert trees[1] == trees[0]
     assert "| the reason" in done.stdout
     assert "without declaring" not in done.stdout
+
+
+def test_folders_of_links_to_raw_data_travel_both_ways(tmp_path):
+    require_jail()
+    trees = []
+    for words in ["--cores", "1"], IN_JAIL:
+        folder = project_with(tmp_path, LINKS, FILES | {"../raw/a.fq": "read\n", "fastq/plain": ""})
+        (folder / "fastq/a.fq").symlink_to(tmp_path / "raw/a.fq")
+        (folder / "fastq/loop").symlink_to(".")
+        done = snakemake(folder, *words)
+        assert done.returncode == 0, done.stdout
+        trees.append(tree_of(folder))
+        shutil.rmtree(folder)
+    assert trees[1] == trees[0]

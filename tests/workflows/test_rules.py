@@ -84,11 +84,11 @@ DIFFERING = """
         shell: "(ls ../far/*/*.txt || true) | wc -l > {output}"
     rule variable:
         output: "variable"
-        shell: "echo ${{RULE_WORD:-none}} > {output}"
+        shell: "echo ${{RULE_TOKEN:-none}} > {output}"
     rule variable_in_block:
         output: "variable_in_block"
         run:
-            print(os.environ.get("RULE_WORD"), file=open(output[0], "w"))
+            print(os.environ.get("RULE_TOKEN"), file=open(output[0], "w"))
     rule variable_in_script:
         output: "variable_in_script"
         shell: "awk -f tools/word.awk > {output}"
@@ -131,9 +131,9 @@ REASONS = {
     "needs_table": "an earlier job has changed its input 'tables/a'",
     "needs_lock": "its command exited with status 5",
     "outside": "it names '../far/secrets/a.txt', which its machine lacks",
-    "variable": "it reads the variable RULE_WORD",
-    "variable_in_block": "it reads the variable RULE_WORD",
-    "variable_in_script": "it reads the variable RULE_WORD",
+    "variable": "it reads the variable RULE_TOKEN",
+    "variable_in_block": "it reads the variable RULE_TOKEN",
+    "variable_in_script": "it reads the variable RULE_TOKEN",
     "lacks_program": "it starts 'no-such-tool', which its machine lacks",
     "copies": "it uses 'store/.meta/index', which",
     "guesses": "its command exited with status 4",
@@ -153,13 +153,13 @@ def test_a_rule_that_could_differ_fails_and_says_why(tmp_path):
         "../far/secrets/a.txt": "far\n",
     }
     files |= {
-        "tools/word.awk": 'BEGIN {print ENVIRON["RULE_WORD"]}',
+        "tools/word.awk": 'BEGIN {print ENVIRON["RULE_TOKEN"]}',
         "store/.meta/index": "1",
         "notes.txt": "",
     }
     files |= {"tables/a": "old", "lock": "held"}
     folder = project_with(tmp_path, DIFFERING, files)
-    done = snakemake(folder, *REASONS, *IN_JAIL, "--keep-going")
+    done = snakemake(folder, *REASONS, *IN_JAIL, "--keep-going", RULE_TOKEN="x")
     assert done.returncode == 1
     for rule, reason in REASONS.items():
         assert f"{rule}: {reason}" in done.stdout.replace(" failed on Noria", ""), done.stdout

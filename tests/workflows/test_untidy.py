@@ -9,6 +9,7 @@ import pytest
 import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only in this order
 
 from noria.workflows.files.graph import WorkflowFiles
+from noria.workflows.files.listing import list_project
 from noria.workflows.files.misses import REPEATS_MAX, MissedPaths, missed_by
 from noria.workflows.files.side_files import SideFiles
 from noria.workflows.files.undeclared import UndeclaredFiles
@@ -143,7 +144,7 @@ def _write(files: dict[str, str]) -> None:
         Path(name).write_text(text)
 
 
-def _take(undeclared, changes, *, text="new", turn=None, appended=()):
+def _take(undeclared, changes, *, text="new", turn=None, appended=(), listed=None):
     """Take a report of some changes, as from a job whose code names all the harmful places."""
     files = _files(
         undeclared, Job(input=["data/raw.csv"], output=["results/out", "data/out"], is_local=False)
@@ -153,7 +154,8 @@ def _take(undeclared, changes, *, text="new", turn=None, appended=()):
     rows = [change if isinstance(change, tuple) else (change, 3, 0o644, "") for change in changes]
     report = {"changes": rows, "appended": list(appended), "remoded": {}, "times": {}}
     turn = undeclared.turn if turn is None else turn
-    taken = SideFiles(undeclared, report, turn, lambda name: files.right_to(name, words, set()))
+    listed = list_project([], [], set()).rows if listed is None else listed
+    taken = SideFiles(undeclared, report, turn, listed, lambda name: files.right_to(name, words, set()))
     taken.take(Path("../side_folder"))
     return taken
 
@@ -233,6 +235,12 @@ def test_a_file_of_two_simultaneous_jobs_returns_only_if_they_agree():
     assert _take(undeclared, ["results/a"], turn=0, text="two").clashed == ["results/a"]
     assert not Path("results/a").exists()
     assert undeclared.holds("results/a")
+
+
+def test_a_file_that_another_run_has_written_meanwhile_stays():
+    _write({"results/a": "other"})
+    assert _take(UndeclaredFiles(), ["results/a"], listed=[]).clashed == ["results/a"]
+    assert Path("results/a").read_text() == "other"
 
 
 def test_a_miner_can_ask_only_for_what_the_workflow_offers():

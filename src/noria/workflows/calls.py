@@ -18,7 +18,14 @@ from noria.native.client.conda.option import CondaLocks
 from noria.native.jail.folder import TOP
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.graph import WorkflowFiles
-from noria.workflows.files.inputs import NamedPaths, is_hidden, named_paths, normal_name, read_code, sendable
+from noria.workflows.files.inputs import (
+    NamedPaths,
+    around_links,
+    is_hidden,
+    named_paths,
+    normal_name,
+    sendable,
+)
 from noria.workflows.files.listing import (
     ENTRIES_MAX,
     STATE,
@@ -36,8 +43,7 @@ from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, files_below, pack
 from noria.workflows.software.created import own_environment
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.settings import collation, home_settings
-from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
+from noria.workflows.software.session import UserSession
 from noria.workflows.steps import output_name, plan_step
 
 WHOLE: Final = "whole://"
@@ -73,7 +79,7 @@ def members_of(job: Any) -> list[Any]:
 class CallPlanner:
     """Plans the calls of one run, whose jobs get the `declared` variables and the `shared` paths.
 
-    The user lets jobs run `without` some paths. `sources` and `variables` go to every job.
+    The user lets jobs run `without` some paths. `sources` go to every job.
     """
 
     def __init__(
@@ -88,19 +94,10 @@ class CallPlanner:
         subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
         self._without = {normal_name(Path(name).expanduser()) for name in without}
-        self._settings = home_settings(self._without)
-        # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
-        self._umask = os.umask(0o077)
-        os.umask(self._umask)
+        self._session = UserSession(dag.workflow, declared, self._without)
         self._shared = {normal_name(name.removeprefix(WHOLE)) for name in shared}
-        self._dag = dag
-        self._declared = declared
-        included = (Path(one.get_path_or_uri(secret_free=True)) for one in dag.workflow.included)
-        self._snakefiles = list(map(read_code, included))
-        self.variables = sent_variables(self._snakefiles)
         self._undeclared = undeclared
         self._missed = MissedPaths()
-        self._collation = collation()
         self.files = WorkflowFiles(dag, undeclared)
         started = dag.workflow.start_time.timestamp()
         self.sources = ProjectSources(self._is_written, started, self._without)
@@ -139,10 +136,14 @@ class CallPlanner:
         texts = [word for each in planned.values() for word in each.words]
         sources = [name for each in planned.values() for name in each.sources]
         named = named_paths(texts, sources, inputs, self.files.is_written)
-        for each in planned.values():
-            known = {*self._declared, *self.variables, *each.step["env"]}
-            refuse_set(self._snakefiles, known)
-            refuse_read([each.code, *map(read_code, map(Path, named.code))], known)
+        given = {name for each in planned.values() for name in each.step["env"]}
+        session = self._session.of_job(
+            [each.code for each in planned.values()], [*map(Path, named.code)], given
+        )
+        # As in Snakemake, a rule's own environment hides PYTHONPATH.
+        modules = set() if stated else session.modules
+        named.files |= set(filter(os.path.isfile, modules))
+        named.folders |= set(filter(os.path.isdir, modules))
         turn = self._undeclared.turn
         missed = self._missed.of(job)
         named.listed |= set(filter(os.path.isdir, missed))
@@ -178,11 +179,12 @@ class CallPlanner:
             growing=growing,
             mount=TOP,
             side_folder=side_folder,
-            settings=self._settings,
-            variables=self.variables,
-            umask=self._umask,
+            settings=session.settings,
+            variables=session.variables,
+            python_path=[] if stated else list(map(str, self._session.python_path)),
+            umask=self._session.umask,
             expected=sorted(expected),
-            collation=self._collation,
+            collation=self._session.collation,
             has_conda=environment is not None,
             has_snakemake=bool(environment and environment.has_snakemake),
             user_base=str(base.folder) if base else "",
@@ -210,7 +212,7 @@ class CallPlanner:
             order,
             arrivals,
             guessed - editable,
-            sent | self._shared,
+            sent | inputs | self._shared,
             words,
             turn,
             intermediate,
@@ -252,7 +254,7 @@ class CallPlanner:
     def _behind_links(self, listing: ProjectListing, names: set[str]) -> set[str]:
         """Return the paths to send for some names, so that the project's links lead to them."""
         found = set()
-        for name in names:
+        for name in (part for one in names for part in around_links(one, self.files.is_made)):
             target = listing.resolved(name)
             # A link must not lift the ban on hidden files.
             found.add(target if is_inside(target) and not is_hidden(target) else name)

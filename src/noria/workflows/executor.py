@@ -24,6 +24,7 @@ from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
+from noria.workflows.files.inputs import words_of
 from noria.workflows.files.misses import missed_by
 from noria.workflows.files.side_files import SideFiles
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
@@ -49,6 +50,7 @@ from noria.workflows.software.environments import (
     uses_conda,
 )
 from noria.workflows.software.reruns import common_hash, record_common
+from noria.workflows.software.session import own_build_of
 from noria.workflows.software.settings import locale_variables
 
 ON_THIS_MACHINE: Final = frozenset(
@@ -64,15 +66,18 @@ SLOW: Final = (
 GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets them too: {names}"
 SOURCES: Final = "every job gets the project's small source files: {names}"
 CARRIED: Final = "no index gives miners your {names}, so jobs get the files of your installation"
-VARIABLES: Final = "every job gets these of your variables: {names}"
+VARIABLES: Final = "jobs get these of your variables: {names}"
+OWN_BUILD: Final = (
+    "{rule} gets the miner's {name}, and not your {path}. To use yours, give that path in the rule's command"
+)
 ACTIVATED: Final = (
     "a machine lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
     "--noria-conda {prefix} to give them to all rules from the start"
 )
 NOT_RETURNED: Final = (
     "{rule} has written, changed or removed {names} without declaring that, and this does not return. Only "
-    "new data does, in a folder of outputs or under a name that the code has. If you need the file, declare "
-    "it as an output"
+    "new data with a plain name does, beside an output or where the code points. If you need the file, "
+    "declare it as an output"
 )
 CLASHED: Final = (
     "{rule} and another job have written {names} at the same time. It is lost unless both agree, and lacks "
@@ -166,11 +171,10 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 raise WorkflowError(f"Noria cannot start: {error}") from error
             if names := ", ".join(map(repr, sorted(self._guessed))):
                 self.logger.warning(f"noria: {SOURCES.format(names=names)}")
-            if names := ", ".join(self._planner.variables):
-                self.logger.warning(f"noria: {VARIABLES.format(names=names)}")
             # Stand-ins and the report of undeclared files say the same more exactly, and in a rule's terms.
             warnings.filterwarnings("ignore", category=FileNotSent)
             warnings.filterwarnings("ignore", category=FileNotWritten)
+            warnings.filterwarnings("ignore", message=r"a call reads \$")
         return self._run
 
     def _start(self, info: SubmittedJobInfo) -> None:
@@ -184,9 +188,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             limits = self._limits.fit(job)
             run = self._opened()
             call = self._planner.plan(job, limits, run.common or self._activated.get(job.name), run.carried)
-            self._announce(job.name, call.guessed)
-            for one in call.carried:
-                self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
+            self._announce(job, call)
             self._submit(info, call)
         except Exception as error:
             remedy = remedy_for(error, members_of(job)[0], has_gpus=bool(limits.get("gpus")))
@@ -288,7 +290,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def _take_side_files(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
         """Return the undeclared files that a job has added to the project. May raise `RuleRefused`."""
         right_to = partial(self._planner.files.right_to, words=call.words, intermediate=call.intermediate)
-        files = SideFiles(self._undeclared, report, call.turn, right_to)
+        files = SideFiles(self._undeclared, report, call.turn, call.listed, right_to)
         files.take(Path(call.order["side_folder"]))
         if files.stale and self._planner.files.has_local_work():
             raise RuleRefused(STALE.format(names=some(files.stale)))
@@ -297,11 +299,18 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                 self.logger.warning(f"noria: {text.format(rule=rule, names=some(names))}")
         return files.returned
 
-    def _announce(self, rule: str, guessed: set[str]) -> None:
-        """Name each path that leaves this machine without being declared, once."""
-        if names := ", ".join(map(repr, sorted(guessed - self._guessed))):
-            self._guessed |= guessed
-            self.logger.warning(f"noria: {GUESSED.format(rule=rule, names=names)}")
+    def _announce(self, job: Any, call: JobCall) -> None:
+        """Name, once, all that leaves this machine without being declared, and the programs that stay."""
+        if names := ", ".join(map(repr, sorted(call.guessed - self._guessed))):
+            self._guessed |= call.guessed
+            self.logger.warning(f"noria: {GUESSED.format(rule=job.name, names=names)}")
+        if names := ", ".join(name for name in call.order["variables"] if self._warned.claim(f"${name}")):
+            self.logger.warning(f"noria: {VARIABLES.format(names=names)}")
+        for one in call.carried:
+            self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
+        commands = (one.shellcmd or "" for one in members_of(job) if not call.order["has_conda"])
+        for path in filter(None, (own_build_of(word) for text in commands for word in words_of(text))):
+            self._warn_once(path, OWN_BUILD.format(rule=job.name, path=path, name=Path(path).name))
 
     def _warn_of(self, rule: str, paths: dict[str, list[str]]) -> None:
         """Give each warning that has paths, once for a rule."""

@@ -20,7 +20,7 @@ from noria.market.requester.errors import BudgetSpent, NotFunded
 from noria.native.client.files.failed_files import TAIL_START
 from noria.work.carried.lookup_guest import sent_name
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.inputs import normal_name
+from noria.workflows.files.inputs import is_hidden, normal_name
 from noria.workflows.files.listing import is_inside
 from noria.workflows.jail.orders import JobReport, Measure
 
@@ -33,7 +33,7 @@ ADVICE: Final[dict[type, str]] = {
 BUDGET: Final = "Set the run's budget with an option such as --noria-budget '500 NOR'"
 NO_MODULE: Final = (
     "A Python module is missing: install it beside Snakemake and name it in --noria-packages, or add it to "
-    "the conda environment if the rule has one"
+    "the conda environment if the rule has one. Put the folder of a loose module in PYTHONPATH"
 )
 HINTS: Final = {
     "No module named": NO_MODULE,
@@ -89,22 +89,28 @@ def _is_returned(name: str, products: Set[str]) -> bool:
 
 
 def _restore_link(path: Path, text: str, sent: Set[str]) -> None:
-    """Respell a link. It must lead where the checked one does, or to the sent file that it has copied."""
+    """Respell a link. It must lead where the checked one does, or from an empty place to something sent."""
     if path.is_symlink() and str(path.readlink()) == text:
         return
     named = os.path.normpath(path.parent.resolve() / text.replace("\0", ""))
     real = os.path.realpath(named)
-    allowed = [path] if path.is_symlink() else list(map(Path, sent))
+    allowed = set(map(os.path.realpath, [path] if path.is_symlink() else sent))
+    # A folder's hidden files were not sent with it.
+    tops = [step for step in steps_of(real) if not is_hidden(real.removeprefix(step))]
+    is_allowed = not allowed.isdisjoint([real] if path.is_symlink() else tops)
     # A way through other places, or back out of a link, could lead elsewhere later.
     is_direct = named == real or is_inside(normal_name(named)) or normal_name(named) in sent
     is_plain = text.isprintable() and ".." not in text.lstrip("./").split("/")
-    if not (text and is_direct and is_plain and real in map(os.path.realpath, allowed)):
+    if not (text and is_direct and is_plain and is_allowed):
         raise RuleRefused(
             f"its output {str(path)!r} is a link to {text!r:.200}, which is no input or output: "
             "declare that, or copy it"
         )
     status = path.lstat()
-    path.unlink()
+    if stat.S_ISDIR(status.st_mode):
+        path.rmdir()
+    else:
+        path.unlink()
     path.symlink_to(text)
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
 

@@ -168,6 +168,31 @@ def sendable(named: NamedPaths, is_steady: Callable[[str], bool]) -> set[str]:
     return {name for name in named.files | named.folders if not is_hidden(name) and is_steady(name)}
 
 
+def around_links(name: str, is_made: Callable[[str], bool], above: tuple[str, ...] = ()) -> list[str]:
+    """Return a path, or the parts of a folder that has links, since a link travels only if it is named.
+
+    A link to one of the real folders `above` it would lead on for ever.
+    """
+    real = os.path.realpath(name)
+    if real in above:
+        return []
+    try:
+        entries = list(os.scandir(name))
+    except OSError:
+        return [name]
+    # Only a folder that a job has made travels with its hidden files, and not one to which it has linked.
+    is_whole = is_made(name) and not any(map(os.path.islink, filter(is_made, steps_of(name))))
+    visible = [one for one in entries if is_whole or not one.name.startswith(".")]
+    parts = {
+        one.path: around_links(one.path, is_made, (*above, real)) if one.is_dir() else [one.path]
+        for one in visible
+        if one.is_dir() or one.is_file()
+    }
+    if not any(one.is_symlink() for one in visible) and all(part == [path] for path, part in parts.items()):
+        return [name]
+    return [normal_name(path) for part in parts.values() for path in part]
+
+
 def _add_word(named: NamedPaths, word: str) -> None:
     if len(word) > PATH_LENGTH_MAX or not word.isprintable():
         return

@@ -31,7 +31,7 @@ from noria.workflows.files.undeclared import (
     UndeclaredFiles,
     key_of,
 )
-from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport
+from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport, Listed
 from noria.workflows.results import restore_mode, restore_time
 
 SIZE_MAX: Final = 1 << 40
@@ -56,6 +56,8 @@ class WriteRight(Enum):
 class SideFiles:
     """Applies the undeclared changes in the `report` of a job that was planned at a `turn`.
 
+    The job has seen the `listed` versions of the files.
+
     Attributes
     ----------
     returned, lost
@@ -67,11 +69,17 @@ class SideFiles:
     """
 
     def __init__(
-        self, record: UndeclaredFiles, report: JobReport, turn: int, right_to: Callable[[str], WriteRight]
+        self,
+        record: UndeclaredFiles,
+        report: JobReport,
+        turn: int,
+        listed: list[Listed],
+        right_to: Callable[[str], WriteRight],
     ) -> None:
         self._record = record
         self._report = report
         self._turn = turn
+        self._seen_ns = {key_of(name): at for name, _, _, at in listed} if report["changes"] else {}
         self._right_to = right_to
         self._appended = set(map(key_of, report["appended"]))
         self._times = {key_of(name): time_ns for name, time_ns in report["times"].items() if _is_normal(name)}
@@ -115,7 +123,9 @@ class SideFiles:
         if name in self._appended:
             return self._append(name, copy)
         # The job has not seen that other change, so one of the two would be missing from the file.
-        if self._record.has_changed_since(name, self._turn):
+        # Another run in this folder may have made it.
+        is_unseen = Path(name).is_file() and Path(name).stat().st_mtime_ns != self._seen_ns.get(name)
+        if is_unseen or self._record.has_changed_since(name, self._turn):
             self.clashed.append(name)
             if self._record.has_returned(name) and not self._is_same(name, copy):
                 Path(name).unlink()

@@ -23,6 +23,8 @@ from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
 
 STATE: Final = ".snakemake/noria"
+OUTSIDE: Final = ".noria-up-"
+"""Begins the name of a folder in which the jail keeps paths outside the project."""
 CLOCKED: Final = "/dev/shm"
 """Links here note that they were followed, which those on a disk with ``noatime`` do not."""
 SHOWN_MAX: Final = 5
@@ -127,6 +129,8 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     finally:
         stand_ins.remove()
         links.undo(products, [name for name, one in made.items() if stat.S_ISLNK(one.st_mode)])
+    for name in new_links:
+        _hold_place(name)
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
     laid = [*links.names_of(stand_ins.folders), *order["links"], *order["detours"]]
@@ -192,6 +196,17 @@ def some(names: list[str]) -> str:
     return ", ".join(map(repr, names[:SHOWN_MAX])) + more
 
 
+def _hold_place(link: str) -> None:
+    """Replace a link that leaves the project with something empty. Only the client can make it again."""
+    real = os.path.relpath(os.path.realpath(link))
+    if not link.startswith(("/", "../")) and real.startswith(("../", OUTSIDE)) and os.path.exists(real):
+        os.unlink(link)
+        if os.path.isdir(real):
+            os.mkdir(link)
+        else:
+            Path(link).touch()
+
+
 def _put_back(name: str, path: Path) -> None:
     if not os.path.lexists(name):
         os.makedirs(os.path.dirname(name) or ".", exist_ok=True)
@@ -250,6 +265,8 @@ def _variables(order: JobOrder) -> dict[str, str]:
         if os.access(python, os.X_OK):
             variables[PYTHON_VARIABLE] = python
             variables[JAIL_PYTHON_VARIABLE] = python if order["has_snakemake"] else sys.executable
+    for folder in reversed(order["python_path"]):
+        _prepend(variables, "PYTHONPATH", folder)
     return variables
 
 

@@ -93,8 +93,8 @@ class JobOrder(TypedDict):
         The folder in which the job's undeclared files return.
     settings
         The names and sizes of the user's files of settings, from the home folder.
-    variables
-        Those of the user's variables that are no secrets.
+    variables, python_path
+        The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
     expected
         Paths outside the project that the steps name, and that the user's machine has.
     collation
@@ -114,6 +114,7 @@ class JobOrder(TypedDict):
     side_folder: str
     settings: dict[str, int]
     variables: dict[str, str]
+    python_path: list[str]
     umask: int
     expected: list[str]
     collation: str

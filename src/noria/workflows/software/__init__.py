@@ -2,6 +2,6 @@
 
 `environments` finds a job's conda environment. Those that exist here are copied exactly: see `created` and
 `activated`. Without one, `packages` follows the code's `imports` to the packages beside Snakemake. Those that
-no index has are `carried` as files. `variables` and `settings` cover the rest of the user's session, and
+no index has are `carried` as files. `variables` and `settings` cover the rest of the user's `session`, and
 `reruns` lets a changed environment rerun its rules.
 """

@@ -62,11 +62,12 @@ def imported_packages(
             continue
         if rule.shellcmd:
             if not has_conda:
-                for module in MAIN_MODULE.findall(rule.shellcmd):
+                own = [rule.shellcmd, *strings_in(list(rule.params))]
+                for module in MAIN_MODULE.findall("\n".join(own)):
                     names.add(module.partition(".")[0])
                     sources += own_files(f"{module}.__main__", Path.cwd() / "main")
-                sources += _started_scripts(rule, workflow.dag)
-                texts += [rule.shellcmd, *strings_in(list(rule.params))]
+                sources += _started_scripts(rule, own, workflow.dag)
+                texts += own
         elif rule.wrapper or rule.notebook or str(rule.script).endswith(".py"):
             names.add("snakemake")
             # An environment may have no Python, and then leaves a script to Snakemake's.
@@ -75,13 +76,13 @@ def imported_packages(
         elif not rule.script:
             names.update(("snakemake", "cloudpickle"))
             sources += [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
-    if sources:
+    pythons = [text for text in texts if "python" in text]
+    if sources or pythons:
         # Code also reaches the project's other files through `sys.path` or a subprocess.
-        tracked = (name for name in tracked_files() or () if NO_SOURCES.isdisjoint(name.split("/")))
-        sources += map(Path, sorted(name for name in tracked if name.endswith(".py"))[:SCANNED_MAX])
+        sources += tracked_code((".py",))
     if any(source.suffix in DOCUMENT_SUFFIXES for source in sources):
         names.update(JUPYTER)
-    names |= imported_names(sources)
+    names |= imported_names(sources, pythons)
     search = _PackageSearch(named)
     search.add_modules(names)
     for name in _packages_with_programs(texts):
@@ -89,6 +90,12 @@ def imported_packages(
     search.add_words({word for text in texts for word in words_of(text)})
     search.add_optional()
     return OwnPackages(sorted(search.installed), [search.local[name] for name in sorted(search.carried)])
+
+
+def tracked_code(suffixes: tuple[str, ...]) -> list[Path]:
+    """Return the source files that git tracks, without tests."""
+    names = (name for name in tracked_files() or () if NO_SOURCES.isdisjoint(name.split("/")))
+    return list(map(Path, sorted(name for name in names if name.endswith(suffixes))[:SCANNED_MAX]))
 
 
 class _PackageSearch:
@@ -208,9 +215,9 @@ def _packages_with_programs(texts: list[str]) -> set[str]:
     return packages
 
 
-def _started_scripts(rule: Any, dag: Any) -> list[Path]:
+def _started_scripts(rule: Any, texts: list[str], dag: Any) -> list[Path]:
     """Return the Python files that a shell rule may start. None is a rule's product, which a miner writes."""
-    values = [*words_of(rule.shellcmd), *rule.input, *rule.params]
+    values = [*(word for text in texts for word in words_of(text)), *rule.input, *texts]
     values += [file for job in dag.jobs if job.rule is rule for file in job.input]
     words = {
         word
@@ -219,7 +226,7 @@ def _started_scripts(rule: Any, dag: Any) -> list[Path]:
         for word in (str(value), *str(value).split())
     }
     names = {normal_name(word) for word in words if word.endswith((".py", *DOCUMENT_SUFFIXES))}
-    if "python" not in rule.shellcmd:
+    if not any("python" in text for text in texts):
         names = {name for name in names if not name.endswith(".py") or os.access(name, os.X_OK)}
     if names:
         products = {normal_name(file) for job in dag.jobs for file in job.products()}

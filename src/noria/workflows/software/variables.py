@@ -15,30 +15,34 @@ from noria.primitives.internet.credentials import credential_in
 from noria.workflows.errors import RuleRefused
 
 MACHINES_VARIABLES: Final = re.compile(
-    r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|\w*PATH|CONDA_\w+|CUDA_\w+|NORIA_\w+"
+    r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|\w*PATH|\w+_HOME|VIRTUAL_ENV|DISPLAY|"
+    r"(CONDA|CUDA|NORIA|XDG|SLURM)_\w+"
 )
 """These describe a machine, so each has its own."""
 LIBRARIES: Final = re.compile(
     r"(OPENBLAS|GOTO|MKL|BLIS|G?OMP|KMP|NPY|NUMPY|NUMBA|NUMEXPR|SCIPY|SKLEARN|PANDAS|POLARS|DASK|HDF5|GDAL|"
     r"OGR|PROJ|JAX|XLA|TF|KERAS|(PY)?TORCH|CUBLAS|PYTENSOR|THEANO|R|JULIA|_?JAVA|GLIBC|SOURCE_DATE)_|"
-    r"MPLBACKEND|POSIXLY_CORRECT|PYTHON(HASHSEED|OPTIMIZE|UTF8|IOENCODING|WARNINGS|INTMAXSTRDIGITS)"
+    r"TIME_STYLE|BLOCK_SIZE|MPLBACKEND|POSIXLY_CORRECT|PYTHON(HASHSEED|OPTIMIZE|UTF8|IOENCODING|WARNINGS)"
 )
 """Programs read these unasked, and a result can depend on them, as on ``OPENBLAS_CORETYPE``."""
 SECRET: Final = re.compile(r"SECRET|PASS|CREDENTIAL|TOKEN(?!IZER)|KEY|AUTH|PWD|LICEN[CS]E|_PAT\b", re.I)
 READ: Final = re.compile(
-    r"""(?:\$(?!ENV\{)\{?|printenv +|(?:environ(?:\.get)?|getenv|ENV|ENVIRON)[\[({]\s*["']?)([A-Za-z_]\w*)"""
+    r"""(?:\$(?!ENV\{)\{?|printenv +|(?:environ(?:\.get)?|getenv|ENV|ENVIRON)[\[({]\s*["']?|"""
+    r"""["'](?=[A-Z][A-Z\d_]{2,}["']))([A-Za-z_]\w*)"""
 )
+"""A quoted name in capitals counts too, since a helper or a library may look it up."""
 SET: Final = re.compile(
     r"""^[^#\n]*(?:environ\[|environ\.setdefault\()["'](\w+)["'](?:\]\s*\+?=[^=]|,)""", re.MULTILINE
 )
 NOT_SENT: Final = "which jobs do not get: pass --envvars {name}, or unset it"
 
 
-def sent_variables(snakefiles: Iterable[str]) -> dict[str, str]:
-    """Return the settings of libraries, and the variables that the workflow sets for its programs."""
+def sent_variables(snakefiles: Iterable[str], codes: Iterable[str] = ()) -> dict[str, str]:
+    """Return the settings of libraries, and the variables that the workflow sets or some `codes` read."""
     own = _named(SET, snakefiles)
+    read = _named(READ, codes).union(filter(LIBRARIES.match, os.environ))
     # A path means nothing on another machine.
-    settings = {name for name, value in os.environ.items() if LIBRARIES.match(name) and "/" not in value}
+    settings = {name for name in read if "/" not in os.environ[name]}
     chosen = {name: os.environ[name] for name in sorted(settings | own) if not SECRET.search(name)}
     return {name: value for name, value in chosen.items() if not credential_in(os.fsencode(value))}
 

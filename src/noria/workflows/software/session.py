@@ -1,0 +1,72 @@
+"""What a job gets of the user's shell and home folder, all of which a local job would inherit."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Collection
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
+from noria.workflows.files.inputs import CODE_SUFFIXES, normal_name, read_code
+from noria.workflows.software.imports import imported_names, python_path
+from noria.workflows.software.packages import tracked_code
+from noria.workflows.software.settings import collation, home_settings
+from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
+
+
+@dataclass(frozen=True, slots=True)
+class JobSession:
+    """The `variables` and `settings` of a job's order, and its `modules` from ``PYTHONPATH``."""
+
+    variables: dict[str, str]
+    settings: dict[str, int]
+    modules: set[str]
+
+
+class UserSession:
+    """The session of a run whose jobs get the `declared` variables, and may run `without` some paths."""
+
+    def __init__(self, workflow: Any, declared: Collection[str], without: Collection[str]) -> None:
+        self._declared = declared
+        self._without = without
+        self._included = [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
+        self._snakefiles = list(map(read_code, self._included))
+        # Any of the project's code may be imported.
+        self._common = sent_variables(self._snakefiles, map(read_code, tracked_code(CODE_SUFFIXES)))
+        # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
+        self.umask = os.umask(0o077)
+        os.umask(self.umask)
+        self.collation = collation()
+        self.python_path = python_path()
+
+    def of_job(self, texts: list[str], files: list[Path], own: Collection[str]) -> JobSession:
+        """Return what a job with this code needs beside its `own` variables, or raise `RuleRefused`."""
+        codes = [*texts, *map(read_code, files)]
+        variables = self._common | sent_variables((), codes)
+        known = {*self._declared, *variables, *own}
+        refuse_set(self._snakefiles, known)
+        refuse_read(codes, known)
+        names = imported_names([*files, *self._included], texts) if self.python_path else ()
+        paths = (
+            folder / (name + end) for folder in self.python_path for name in names for end in ("", ".py")
+        )
+        modules = {normal_name(path) for path in paths if path.exists() and path.name != "noria"}
+        unsent = {name: value for name, value in variables.items() if name not in self._declared}
+        return JobSession(unsent, home_settings(self._without, codes), modules)
+
+
+@cache
+def own_build_of(word: str) -> str:
+    """Return the path of the user's own program, if it hides a system's one that a job would get instead."""
+    found = shutil.which(word) if "/" not in word and word.isprintable() and len(word) < 256 else None
+    # The packages beside Snakemake and an activated environment reach jobs in other ways.
+    managed = (f"{sys.prefix}/", f"{os.environ.get('CONDA_PREFIX', sys.prefix)}/")
+    if not found or TAKEN.match(found) or TAKEN_IN_JAIL.match(found) or found.startswith(managed):
+        return ""
+    system = shutil.which(word, path=os.defpath)
+    return found if system and not Path(system).samefile(found) else ""

@@ -1,0 +1,41 @@
+"""A job gets what its code takes from the user's shell, or the user is told."""
+
+import os
+
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, project_with, snakemake
+
+RULES = """
+    rule inherits:
+        output: "inherits"
+        shell: "python3 seeded.py > {output}; python3 -c 'import inline' >> {output}"
+    rule configured:
+        output: "configured"
+        shell: "python3 configured.py > {output}"
+    rule own_program:
+        output: "own_program"
+        shell: "echo abc | rev > {output}"
+"""
+FILES = {
+    "seeded.py": 'import importlib, os\nKEY = "LAB_SEED"\n'
+    'print(os.getenv(KEY), importlib.import_module("lab").X)',
+    "configured.py": 'from pathlib import Path\nprint((Path.home() / ".config" / "lab.ini").read_text())',
+    "../shared/lab/__init__.py": "X = 7",
+    "../shared/inline.py": "print('inline')",
+    "../home/.config/lab.ini": "1",
+    "../bin/rev": "#!/bin/sh",
+}
+
+
+def test_variables_and_loose_modules_travel_but_settings_and_own_programs_are_named(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, RULES, FILES)
+    (tmp_path / "bin/rev").chmod(0o755)
+    session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "shared"), "HOME": str(tmp_path / "home")}
+    session |= {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "TZ": "Asia/Tokyo"}
+    done = snakemake(folder, "inherits", "configured", "own_program", *IN_JAIL, "--keep-going", **session)
+    assert (folder / "inherits").exists(), done.stdout
+    assert (folder / "inherits").read_text() == "3 7\ninline\n"
+    assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
+    assert f"own_program gets the miner's rev, and not your {tmp_path}/bin/rev" in done.stdout
+    assert "SandboxWarning" not in done.stdout
