@@ -22,6 +22,7 @@ FILES = {
     "configured.py": 'from pathlib import Path\nprint((Path.home() / ".config" / "lab.ini").read_text())',
     "../shared/lab/__init__.py": "X = 7",
     "../shared/inline.py": "print('inline')",
+    "../shared/unused/deep/a.txt": "",
     "../home/.config/lab.ini": "1",
     "../bin/rev": "#!/bin/sh",
 }
@@ -39,3 +40,4 @@ def test_variables_and_loose_modules_travel_but_settings_and_own_programs_are_na
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
     assert f"own_program gets the miner's rev, and not your {tmp_path}/bin/rev" in done.stdout
     assert "SandboxWarning" not in done.stdout
+    assert "runs again" not in done.stdout

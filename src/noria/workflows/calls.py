@@ -155,6 +155,8 @@ class CallPlanner:
         sent |= {name for name in far if self.files.is_offered(name, far, set())}
         editable = _editable_names(carried, is_steady)
         sent |= editable
+        # Python lists the folders from which it imports, and each such listing would cost a repeat.
+        named.listed |= folders_outside([*editable, *modules, *named.code])
         listing = self._listing(named, sent, products)
         declared = self._behind_links(listing, inputs)
         if edited := self._undeclared.outdated(inputs | declared | self._shared):
