@@ -156,7 +156,8 @@ class CallPlanner:
         editable = _editable_names(carried, is_steady)
         sent |= editable
         # Python lists the folders from which it imports, and each such listing would cost a repeat.
-        named.listed |= folders_outside([*editable, *modules, *named.code])
+        scripts = (name for name in named.code if name.endswith(".py"))
+        named.listed |= folders_outside([*editable, *modules, *scripts])
         listing = self._listing(named, sent, products)
         declared = self._behind_links(listing, inputs)
         if edited := self._undeclared.outdated(inputs | declared | self._shared):
