@@ -64,7 +64,8 @@ def test_rules_run_on_a_miner_and_a_failed_ones_log_returns(laptop: Laptop):
 
 @pytest.mark.soak
 def test_a_submitted_workflow_runs_and_its_results_are_collected(laptop: Laptop):
-    job = laptop.submit("snakemake", "joined", *ON_MINERS)
+    # A script's purse does not cover 30 days.
+    job = laptop.submit("snakemake", "joined", *ON_MINERS, "--set-resources", "upper:runtime=10")
     await_log(laptop.host, "the script has ended")
     assert "exit code 0" in (log := script_logs(laptop.host)), log
     assert not Path("joined.txt").exists()
