@@ -16,7 +16,7 @@ calls = []
 
 def submit(self, info, call):
     calls.append(call)
-    print("sent:", sorted(call.sent), flush=True)
+    print("sent:", sorted(call.files.sent), flush=True)
     os.makedirs(call.order["side_folder"])
     def end(outcome):
         future = Future()

@@ -127,7 +127,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._limits = JobLimits(
             lambda: self._opened().executor, self._warn_once, is_local=workflow.executor_settings.local
         )
-        self._guessed = set(self._planner.sources.unchanged())
+        self._guessed = set(self._planner.chooser.sources.unchanged())
 
     def run_job_pre(self, job: Any) -> None:
         """Log a job with the threads that it gets."""
@@ -140,7 +140,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""
         self._opened()
-        self._planner.files.update()
+        self._planner.chooser.files.update()
         info = SubmittedJobInfo(job)
         self.report_job_submission(info)
         self._start(info)
@@ -198,7 +198,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self._warn_once("", SLOW.format(count=count))
 
     def _submit(self, info: SubmittedJobInfo, call: JobCall) -> None:
-        future = self._opened().executor.options(**call.options).submit(run_job, call.order, call.moved)
+        moved = [(name, Path(name)) for name in call.files.moved]
+        future = self._opened().executor.options(**call.options).submit(run_job, call.order, moved)
         if (file := call.options["conda"]) and str(file) not in self._warned:
             is_local = self.workflow.executor_settings.local
             if note := lock_note(file, has_gpus=bool(call.options["gpus"]), is_local=is_local):
@@ -209,11 +210,11 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         """Return whether a failed job should run again, because its next call gets what this one lacked."""
         if isinstance(error, FileChanged) and error.path:
             # Another job has just returned a new version of a file that this one does not declare.
-            return self._undeclared.has_changed_since(key_of(str(error.path)), call.turn)
+            return self._undeclared.has_changed_since(key_of(str(error.path)), call.files.turn)
         missed = missed_by(error)
         # Only a shell starts the ``python`` of the activated environment, which may have the module.
         pythons = ["python"] if lacks_module and all(one.is_shell for one in members_of(job)) else []
-        if self._planner.learn(job, call, missed):
+        if self._planner.chooser.learn(job, call.files, missed):
             self._warn_of(job.name, {REPEATED: missed["files"], SEARCHED: missed["folders"]})
             return True
         return self._activate(job, call, missed["programs"] or pythons) or self._limits.widen(job, error)
@@ -281,7 +282,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             raise RuleRefused("its miner reports more changes than a job can make: run it again")
         members = members_of(job)
         returned = self._take_side_files(job.name, call, report)
-        restore_details(members, call.sent | returned, report)
+        restore_details(members, call.files.sent | returned, report)
         for member, measures in zip(members, report["measures"], strict=True):
             record_common(member)
             if member.benchmark:
@@ -289,10 +290,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _take_side_files(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
         """Return the undeclared files that a job has added to the project. May raise `RuleRefused`."""
-        right_to = partial(self._planner.files.right_to, words=call.words, intermediate=call.intermediate)
-        files = SideFiles(self._undeclared, report, call.turn, call.listed, right_to)
+        right_to = partial(
+            self._planner.chooser.files.right_to, words=call.files.words, intermediate=call.files.intermediate
+        )
+        files = SideFiles(self._undeclared, report, call.files.turn, call.files.listed, right_to)
         files.take(Path(call.order["side_folder"]))
-        if files.stale and self._planner.files.has_local_work():
+        if files.stale and self._planner.chooser.files.has_local_work():
             raise RuleRefused(STALE.format(names=some(files.stale)))
         for text, paths in (NOT_RETURNED, files.lost), (CLASHED, files.clashed):
             if names := [name for name in paths if self._warned.claim(text + name)]:
@@ -301,8 +304,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _announce(self, job: Any, call: JobCall) -> None:
         """Name, once, all that leaves this machine without being declared, and the programs that stay."""
-        if names := ", ".join(map(repr, sorted(call.guessed - self._guessed))):
-            self._guessed |= call.guessed
+        if names := ", ".join(map(repr, sorted(call.files.guessed - self._guessed))):
+            self._guessed |= call.files.guessed
             self.logger.warning(f"noria: {GUESSED.format(rule=job.name, names=names)}")
         if names := ", ".join(name for name in call.order["variables"] if self._warned.claim(f"${name}")):
             self.logger.warning(f"noria: {VARIABLES.format(names=names)}")

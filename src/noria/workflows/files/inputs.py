@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.inputs.snapshot import steps_of
-from noria.workflows.files.listing import is_inside
+from noria.workflows.files.listing import folders_outside, is_inside
 
 INDEX_SUFFIXES: Final = (
     ".fai",
@@ -72,6 +72,13 @@ class NamedPaths:
     code: set[str] = field(default_factory=set)
     outside: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
+
+    def add_modules(self, modules: set[str]) -> None:
+        """Add the files and folders that the code imports. A hidden one stays here, so its job must fail."""
+        self.files.update(filter(os.path.isfile, modules))
+        self.folders.update(filter(os.path.isdir, modules))
+        self.listed |= folders_outside(modules)
+        self.outside.update(name for name in modules if is_hidden(name) and not is_inside(name))
 
 
 def normal_name(path: object) -> str:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from noria.workflows.jail.orders import FOLDER, UNLISTED, JobOrder, Missed
+from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed, Missed
 
 REPEATS_MAX: Final = 10
 """A program often ends at the first file that it misses, so each further folder can cost a repeat."""
@@ -44,16 +44,23 @@ class MissedPaths:
         """Return a job's paths. It also gets those of the first job of its rule, but not of all others."""
         return self._of_job.get(job.jobid, set()) | self._first_of_rule.get(job.name, set()) | self._common
 
-    def learn(self, job: Any, missed: Missed, order: JobOrder, is_offered: Callable[[str], bool]) -> bool:
-        """Note what a job with this `order` has missed. Return whether a repeat would get all that."""
-        sizes = {name: size for name, size, _, _ in order["listing"]}
+    def learn(
+        self,
+        job: Any,
+        missed: Missed,
+        listed: list[Listed],
+        expected: list[str],
+        is_offered: Callable[[str], bool],
+    ) -> bool:
+        """Note what a job has missed of the `listed` or `expected` paths. Return whether to repeat it."""
+        sizes = {name: size for name, size, _, _ in listed}
         files = set(missed["files"])
         folders = set(missed["folders"])
         if not (files or folders) or self._repeats[job.jobid] >= REPEATS_MAX:
             return False
         if not all(sizes.get(name) in (FOLDER, UNLISTED) for name in folders):
             return False
-        is_known = all(sizes.get(name, 0) > 0 or name in order["expected"] for name in files)
+        is_known = all(sizes.get(name, 0) > 0 or name in expected for name in files)
         if not is_known or not all(map(is_offered, files)):
             return False
         self._repeats[job.jobid] += 1
