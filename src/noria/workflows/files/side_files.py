@@ -27,7 +27,7 @@ from noria.workflows.files.undeclared import (
     REMODED,
     RETURNED,
     RETURNED_FOLDER,
-    Record,
+    ChangeRecord,
     UndeclaredFiles,
     key_of,
 )
@@ -93,21 +93,21 @@ class SideFiles:
         now = time.time_ns()
         modes = {key_of(name): mode for name, mode in self._report["remoded"].items() if _is_normal(name)}
         here = (name for name in modes if os.path.lexists(name) and not self._record.holds(name))
-        new = {name: Record(REMODED, now, modes[name] & 0o777) for name in here}
+        new = {name: ChangeRecord(REMODED, now, modes[name] & 0o777) for name in here}
         changes = enumerate(self._report["changes"])
         rows = [(key_of(change[0]), index, change) for index, change in changes if _is_plausible(change)]
         odd = [change[0][:PATH_LENGTH_MAX] for change in self._report["changes"] if not _is_plausible(change)]
         absent = {name for name, _, _ in rows if not os.path.lexists(name)}
         # A folder can only be removed, or closed, after its files.
         for name, index, (_, size, mode, text) in sorted(rows, reverse=True):
-            new[name] = Record(size, now, mode & 0o777, text)
+            new[name] = ChangeRecord(size, now, mode & 0o777, text)
             with suppress(OSError, InvalidOption):
                 if size == REMOVED:
                     self._remove(name)
                 elif size == FOLDER:
                     new[name] = self._add_folder(name, mode, is_new=name in absent) or new[name]
                 elif not text and self._has_written(name, folder / str(index), mode):
-                    new[name] = Record(RETURNED, Path(name).stat().st_mtime_ns)
+                    new[name] = ChangeRecord(RETURNED, Path(name).stat().st_mtime_ns)
                 elif not text and self._is_same(name, folder / str(index)):
                     del new[name]
         self._record.note(new)
@@ -150,7 +150,7 @@ class SideFiles:
             shutil.copyfileobj(source, target)
         return True
 
-    def _add_folder(self, name: str, mode: int, *, is_new: bool) -> Record | None:
+    def _add_folder(self, name: str, mode: int, *, is_new: bool) -> ChangeRecord | None:
         """Create a folder, unless its files have done so. Return its record if a job has made it."""
         if is_new and (Path(name).is_dir() or self._right_to(name) != WriteRight.NONE):
             path = _checked_place(f"{name}/new").parent
@@ -185,7 +185,7 @@ class SideFiles:
             Backups(Path.cwd()).keep(os.path.relpath(name), path, *digests, is_open=False)
         return path
 
-    def _is_lost(self, name: str, record: Record) -> bool:
+    def _is_lost(self, name: str, record: ChangeRecord) -> bool:
         if record.size == REMOVED:
             return os.path.lexists(name)
         return record.size == REMODED or self._record.holds(name)

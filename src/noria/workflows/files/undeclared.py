@@ -25,7 +25,7 @@ REMODED: Final = -5
 """The sizes in the record of a file that has returned, and of a path of which only a new mode is lost."""
 
 
-class Record(NamedTuple):
+class ChangeRecord(NamedTuple):
     """A job's change. The time of a file that has returned is that of this machine's copy."""
 
     size: int
@@ -34,7 +34,7 @@ class Record(NamedTuple):
     text: str = ""
 
 
-RETURNED_FOLDER: Final = Record(RETURNED, 0)
+RETURNED_FOLDER: Final = ChangeRecord(RETURNED, 0)
 
 
 class UndeclaredFiles:
@@ -51,17 +51,17 @@ class UndeclaredFiles:
     def __init__(self) -> None:
         self._path = STATE / "undeclared.json"
         self._lock = threading.Lock()
-        self._records: dict[str, Record] = {}
+        self._records: dict[str, ChangeRecord] = {}
         self._turns: dict[str, int] = {}
         self.turn = 0
         with suppress(OSError, ValueError, TypeError, AttributeError):
             stored = json.loads(self._path.read_bytes())
             self._records = {
-                name: Record(int(size), int(time_ns), int(mode), str(text))
+                name: ChangeRecord(int(size), int(time_ns), int(mode), str(text))
                 for name, (size, time_ns, mode, text) in stored.items()
             }
 
-    def note(self, new: dict[str, Record]) -> None:
+    def note(self, new: dict[str, ChangeRecord]) -> None:
         """Store records. The turn comes last, so that a job which is being planned counts as earlier."""
         if not new:
             return
@@ -72,7 +72,7 @@ class UndeclaredFiles:
         STATE.mkdir(parents=True, exist_ok=True)
         write_atomically(self._path, json.dumps(self._records).encode(), sync="nothing")
 
-    def get(self, name: str) -> Record | None:
+    def get(self, name: str) -> ChangeRecord | None:
         """Return a path's record, if it has one."""
         return self._records.get(key_of(name))
 
@@ -126,7 +126,7 @@ class UndeclaredFiles:
         written = {name for name, record in records.items() if record.size != REMODED}
         return [name for name, size, _, _ in listing.rows if size > 0 and key_of(name) in written]
 
-    def _snapshot(self) -> dict[str, Record]:
+    def _snapshot(self) -> dict[str, ChangeRecord]:
         with self._lock:
             return dict(self._records)
 
@@ -145,7 +145,7 @@ def _time_ns(name: str) -> int | None:
         return None
 
 
-def _has_old_mode(name: str, record: Record) -> bool:
+def _has_old_mode(name: str, record: ChangeRecord) -> bool:
     """Return whether a job has changed a path's mode, and this machine has not changed the path since."""
     with suppress(OSError):
         return record.size == REMODED and os.lstat(name).st_ctime_ns < record.time_ns

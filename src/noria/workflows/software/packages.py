@@ -83,7 +83,7 @@ def imported_packages(
     if any(source.suffix in DOCUMENT_SUFFIXES for source in sources):
         names.update(JUPYTER)
     names |= imported_names(sources, pythons)
-    search = _PackageSearch(named)
+    search = _NeededPackages(named)
     search.add_modules(names)
     for name in _packages_with_programs(texts):
         search.add_requirement(Requirement(name))
@@ -98,7 +98,7 @@ def tracked_code(suffixes: tuple[str, ...]) -> list[Path]:
     return list(map(Path, sorted(name for name in names if name.endswith(suffixes))[:SCANNED_MAX]))
 
 
-class _PackageSearch:
+class _NeededPackages:
     """Follows imports and requirements through the `local` packages, which no index is likely to have.
 
     It begins with the entries of ``--noria-packages``. A pin there lets miners install any package.
