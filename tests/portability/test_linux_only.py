@@ -13,7 +13,7 @@ ALLOWED = re.compile(
     r"primitives/system/|native/(jail/|bootstrap/|gpus/|machine\.py)|enclave/|attestation/simulat"
     r"|work/(carried/|guest/|science_guest/|science_patches/|\w+_guest\.py)"
     r"|oracle/extract\.py|cli/_example-files/"
-    r"|hosting/services/jail/|workflows/guest\.py"
+    r"|hosting/services/jail/|workflows/jail/"
 )
 NAMES = re.compile(
     r"sched_[gs]et\w+|posix_fa(llocate|dvise)|fdatasync|pipe2|eventfd\w*|memfd_create|pidfd_\w+|timerfd_\w+"
