@@ -6,8 +6,14 @@ from tests.native.joining.acts import FAILING
 from tests.native.joining.programs import run, steady
 
 STATE = ("left", "in_process", "in_jail")
-FIRST_CASE = re.compile(r"(?<=FileNotSent: act ).*|'[^']*'(?= stays on this machine)")
-"""A function tells once of unsent and of kept files, and describes the call which has ended first."""
+FIRST_CASE = re.compile(
+    r"(?<=FileNotSent: act ).*|'[^']*'(?= stays on this machine)"
+    r"|'[^']*'(?= may differ[^:]*: a call looked for it)|\d+(?= files may differ)"
+)
+"""A function tells once of unsent and of kept files, and describes the call which has ended first.
+
+A call that lists a folder has missed those files that others have returned before its own end.
+"""
 
 
 def compare(program, make_executor, folder, *, is_ordered):
