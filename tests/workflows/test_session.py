@@ -20,9 +20,9 @@ FILES = {
     "seeded.py": 'import importlib, os\nKEY = "LAB_SEED"\n'
     'print(os.getenv(KEY), importlib.import_module("lab").X)',
     "configured.py": 'from pathlib import Path\nprint((Path.home() / ".config" / "lab.ini").read_text())',
-    "../shared/lab/__init__.py": "X = 7",
-    "../shared/inline.py": "print('inline')",
-    "../shared/unused/deep/a.txt": "",
+    "../modules/lab/__init__.py": "X = 7",
+    "../modules/inline.py": "print('inline')",
+    "../modules/unused/deep/a.txt": "",
     "../home/.config/lab.ini": "1",
     "../bin/rev": "#!/bin/sh",
 }
@@ -32,7 +32,7 @@ def test_variables_and_loose_modules_travel_but_settings_and_own_programs_are_na
     require_jail()
     folder = project_with(tmp_path, RULES, FILES)
     (tmp_path / "bin/rev").chmod(0o755)
-    session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "shared"), "HOME": str(tmp_path / "home")}
+    session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "modules"), "HOME": str(tmp_path / "home")}
     session |= {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "TZ": "Asia/Tokyo"}
     done = snakemake(folder, "inherits", "configured", "own_program", *IN_JAIL, "--keep-going", **session)
     assert (folder / "inherits").exists(), done.stdout

@@ -178,7 +178,7 @@ def sendable(named: NamedPaths, is_steady: Callable[[str], bool]) -> set[str]:
 def around_links(name: str, is_made: Callable[[str], bool], above: tuple[str, ...] = ()) -> list[str]:
     """Return a path, or the parts of a folder that has links, since a link travels only if it is named.
 
-    A link to one of the real folders `above` it would lead on for ever.
+    `above` has the real folders on the way here. A link back to one of them is a loop, and is left out.
     """
     real = os.path.realpath(name)
     if real in above:

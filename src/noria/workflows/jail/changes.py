@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 from noria.workflows.jail.orders import FOLDER, REMOVED, Change
 
 OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
-"""What programs write there is no result."""
+"""Files in these folders do not count as a job's results."""
 UNDECLARED_MAX: Final = 20_000
 PACKED_MAX: Final = 4096
 PACKED_BYTES_MAX: Final = 4 << 30

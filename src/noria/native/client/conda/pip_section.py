@@ -82,7 +82,7 @@ def _expanded(
             text = read_text(folder / name)
         except RecipeError as error:
             raise RecipeError(
-                f"includes {str(name)!r:.120} for pip, but that is no small, readable file: correct the "
+                f"includes {str(name)!r:.120} for pip, but it is unreadable or too large: correct the "
                 "path, which starts at the including file"
             ) from error
         included.append((str(name), _digest(text)))
