@@ -16,6 +16,7 @@ from functools import partial
 from itertools import islice
 from os import environ
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -23,6 +24,7 @@ from noria import FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, Sa
 from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.native.client.functions import NativeFunction
 from noria.native.client.future import NativeFuture
+from noria.native.jail import worker
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow
@@ -221,6 +223,14 @@ def use_scratch_space():
 )
 def test_idle_pools_and_temporary_files_give_no_warning(executor, work):
     assert executor.submit(work).result() == [1, 2]
+
+
+def test_a_tracker_that_is_seen_while_it_ends_gives_no_warning(monkeypatch):
+    listings = iter([{}, {7: "python"}, {}])
+    monkeypatch.setattr(worker, "other_processes", lambda: next(listings))
+    state = SimpleNamespace(child=0, lost=[])
+    worker.Worker.wait_for_others(state)
+    assert state.lost == []
 
 
 @pytest.mark.long
