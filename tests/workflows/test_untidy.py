@@ -12,7 +12,7 @@ from noria.workflows.files.graph import WorkflowFiles
 from noria.workflows.files.listing import list_project
 from noria.workflows.files.misses import REPEATS_MAX, MissedPaths, missed_by
 from noria.workflows.files.side_files import SideFiles
-from noria.workflows.files.undeclared import UndeclaredFiles
+from noria.workflows.files.undeclared import SCRATCH_MAX, UndeclaredFiles
 from noria.workflows.jail.orders import FOLDER, REMOVED
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
@@ -134,6 +134,7 @@ def _files(undeclared: UndeclaredFiles, *jobs: Job, **config: str) -> WorkflowFi
     rule = SimpleNamespace(is_producer=lambda name: name == "results/old-link", conda_env=None)
     workflow = SimpleNamespace(config=config, rules=[rule], included=[], configfiles=[])
     workflow.executor_settings = SimpleNamespace(conda=None)
+    workflow.checkpoints = SimpleNamespace(created_output=set())
     dag = SimpleNamespace(jobs=jobs, workflow=workflow, needrun=lambda _: False)
     return WorkflowFiles(dag, undeclared)
 
@@ -235,6 +236,35 @@ def test_a_file_of_two_simultaneous_jobs_returns_only_if_they_agree():
     assert _take(undeclared, ["results/a"], turn=0, text="two").clashed == ["results/a"]
     assert not Path("results/a").exists()
     assert undeclared.holds("results/a")
+
+
+def test_the_last_of_rs_unnamed_plots_stays():
+    _write({"Rplots.pdf": "local"})
+    undeclared = UndeclaredFiles()
+    for text in "one", "two":
+        assert _take(undeclared, ["Rplots.pdf"], turn=0, text=text).returned
+    assert Path("Rplots.pdf").read_text() == "two"
+
+
+def test_a_checkpoint_that_exchanges_jobs_changes_what_is_made():
+    files = _files(UndeclaredFiles(), Job(input=[], output=["before"], is_local=False))
+    files._dag.jobs = [Job(input=[], output=["after"], is_local=False)]
+    files._dag.workflow.checkpoints.created_output.add("checked")
+    files.update()
+    assert files.is_made("after")
+
+
+def test_a_miner_cannot_pile_up_scratch_files():
+    undeclared = UndeclaredFiles()
+    _take(undeclared, ["Makefile"])
+    for job in range(12):
+        left = [(f"/tmp/left-{job}/{number}", 1, 0o644, "") for number in range(5000)]
+        report = {"changes": [], "scratch": [("/tmp/\0", 1, 0, ""), *left], "appended": [], "times": {}}
+        SideFiles(undeclared, report, 0, [], lambda _: None).note_scratch("product")
+    listing = list_project([], [], set())
+    undeclared.amend(listing, [])
+    assert len(listing.rows) == SCRATCH_MAX + 1
+    assert undeclared.holds("Makefile")
 
 
 def test_a_file_that_another_run_has_written_meanwhile_stays():

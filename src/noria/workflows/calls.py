@@ -14,15 +14,11 @@ from snakemake.io import is_flagged
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.native.client.conda.option import CondaLocks
 from noria.native.jail.folder import TOP
+from noria.native.jail.worker import CACHES
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.choice import ChosenFiles, FileChooser
-from noria.workflows.files.inputs import (
-    named_paths,
-    normal_name,
-)
-from noria.workflows.files.listing import (
-    STATE,
-)
+from noria.workflows.files.inputs import named_paths, normal_name
+from noria.workflows.files.listing import STATE
 from noria.workflows.files.undeclared import UndeclaredFiles
 from noria.workflows.jail.orders import JobOrder
 from noria.workflows.limits import layers_of
@@ -66,9 +62,8 @@ class CallPlanner:
         self._is_local = dag.workflow.executor_settings.local
         subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
-        unneeded = {normal_name(Path(name).expanduser()) for name in without}
-        self._session = UserSession(dag.workflow, declared, unneeded)
-        self.chooser = FileChooser(dag, shared, unneeded, undeclared)
+        self._session = UserSession(dag.workflow, declared, without)
+        self.chooser = FileChooser(dag, shared, without, undeclared)
 
     def plan(
         self,
@@ -122,7 +117,9 @@ class CallPlanner:
             growing=files.growing,
             mount=TOP,
             side_folder=side_folder,
+            home=str(Path.home()),
             settings=session.settings,
+            caches=CACHES.pattern,
             variables=session.variables,
             python_path=[] if stated else list(map(str, self._session.python_path)),
             umask=self._session.umask,

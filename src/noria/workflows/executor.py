@@ -24,7 +24,7 @@ from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.inputs import words_of
+from noria.workflows.files.inputs import normal_name, words_of
 from noria.workflows.files.misses import missed_by
 from noria.workflows.files.side_files import SideFiles
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
@@ -91,6 +91,14 @@ NEVER_RETURNED: Final = (
     "An earlier job's version of {names} has not returned: declare it as that rule's output, or delete any "
     "old version here, and run that rule again"
 )
+DISCARDED: Final = (
+    "{rule} leaves {names} in its machine's scratch space, so a later rule cannot read that. If one does, "
+    "declare it as an output"
+)
+NOT_KEPT: Final = (
+    "An earlier job has left {names} in its machine's scratch space: declare it as that rule's output. If "
+    "jobs can miss it, as they can a cache, name it in --noria-without"
+)
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
     "{rule} may look into {names}, so it runs again and is shown all names there. If those do not matter, "
@@ -114,10 +122,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         common_hash()
         self._activated: dict[str, JobEnvironment] = {}
         """The activated environment for each rule that has missed one of its programs."""
-        self._undeclared = UndeclaredFiles()
         declared = {*self._secrets, *locale_variables()}
         shared = listed(workflow.executor_settings.files)
-        without = listed(workflow.executor_settings.without)
+        without = {
+            normal_name(Path(name).expanduser()) for name in listed(workflow.executor_settings.without)
+        }
+        self._undeclared = UndeclaredFiles(without)
         self._planner = CallPlanner(self.dag, declared, shared, without, self._undeclared)
         self._run: OpenRun | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
@@ -261,9 +271,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if shown := [line for line in lines if line and not line.startswith(LOST)]:
             show("\n".join(shown))
         if error is not None:
-            ends += [*side_logs(error, members), *hints]
-            if lost := list(filter(self._undeclared.holds, missed_by(error)["files"])):
-                ends.append(NEVER_RETURNED.format(names=some(lost)))
+            ends += [*side_logs(error, members), *hints, *self._lost_notes(missed_by(error)["files"])]
             self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
             return
         try:
@@ -275,6 +283,15 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self.report_job_success(info)
         finally:
             shutil.rmtree(call.order["side_folder"], ignore_errors=True)
+
+    def _lost_notes(self, missed: list[str]) -> list[str]:
+        """Say which of a job's `missed` files an earlier job has written."""
+        lost = list(filter(self._undeclared.holds, missed))
+        paths = {
+            NEVER_RETURNED: [name for name in lost if not self._undeclared.is_scratch(name)],
+            NOT_KEPT: [key_of(name) for name in lost if self._undeclared.is_scratch(name)],
+        }
+        return [text.format(names=some(names)) for text, names in paths.items() if names]
 
     def _accept(self, job: Any, call: JobCall, report: JobReport) -> None:
         """Apply the report of a job whose outputs have arrived."""
@@ -295,6 +312,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         )
         files = SideFiles(self._undeclared, report, call.files.turn, call.files.listed, right_to)
         files.take(Path(call.order["side_folder"]))
+        products = (name for layer in call.order["layers"] for step in layer for name in step["products"])
+        self._warn_of(rule, {DISCARDED: files.note_scratch(next(products, call.order["side_folder"]))})
         if files.stale and self._planner.chooser.files.has_local_work():
             raise RuleRefused(STALE.format(names=some(files.stale)))
         for text, paths in (NOT_RETURNED, files.lost), (CLASHED, files.clashed):

@@ -24,7 +24,7 @@ from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name, quoted_in, strings_in, words_of
-from noria.workflows.files.listing import STATE
+from noria.workflows.files.listing import STATE, is_inside
 from noria.workflows.jail.orders import RuleStep
 from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
 
@@ -61,6 +61,7 @@ def plan_step(job: Any) -> PlannedStep:
     name = shell_name(arguments["resources"].get("shell_exec") or shell.get_executable())
     scripts = {path: content for one in commands for path, content in one.scripts.items()}
     scripts |= {name: Path(path).read_bytes() for name, path in cached.items()}
+    statuses = {name: Path(path).stat() for name, path in cached.items()}
     logs = list(map(normal_name, job.log))
     texts = []
     for index, command in enumerate(commands):
@@ -74,6 +75,7 @@ def plan_step(job: Any) -> PlannedStep:
         shell=name,
         commands=texts,
         scripts=scripts,
+        sources={name: (one.st_mode & 0o777, one.st_mtime_ns) for name, one in statuses.items()},
         env=_variables(job.threads, arguments["resources"].get("tmpdir") or "/tmp"),
         products=[*map(normal_name, job.output), *logs],
         touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
@@ -92,6 +94,17 @@ def plan_step(job: Any) -> PlannedStep:
 def output_name(file: Any) -> str:
     """Return an output's entry in ``outputs=``, where a folder ends with a slash."""
     return normal_name(file) + "/" * bool(file.is_directory)
+
+
+def own_tmpdir(job: Any) -> str:
+    """Return a job's stated ``tmpdir`` if its jail can have that folder; nothing if it must use ``/tmp``."""
+    stated = job.resources.get("tmpdir")
+    # Snakemake leaves a computed one to the machine that runs a job.
+    if not stated or isinstance(stated, TBDString):
+        return ""
+    name = normal_name(stated)
+    has_files = any(normal_name(file).startswith(f"{name}/") for file in (*job.input, *job.products()))
+    return str(stated) if is_inside(name) or name == "." or has_files else ""
 
 
 def _refuse_unsupported(job: Any) -> None:
@@ -125,15 +138,15 @@ def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:
     cache = workflow.sourcecache
 
     def in_jail(value: Any) -> Any:
-        if isinstance(value, TBDString):
-            # Snakemake leaves only tmpdir to the machine that runs a job.
-            return "/tmp"
         for index, root in enumerate((cache.runtime_cache_path, cache.cache_path)):
             if isinstance(value, str) and value.startswith(f"{root}/"):
                 name = f"{Path.cwd()}/{CACHED}/{index}{value.removeprefix(str(root))}"
                 cached[name] = str(value)
                 return name
         return value
+
+    def resource_in_jail(value: Any) -> Any:
+        return (own_tmpdir(job) or "/tmp") if value is job.resources.get("tmpdir") else in_jail(value)
 
     def mapped(values: Any) -> Any:
         return type(values)(toclone=values, custom_map=in_jail)
@@ -145,7 +158,7 @@ def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:
         "params": mapped(job.params),
         "wildcards": job.wildcards,
         "threads": job.threads,
-        "resources": mapped(job.resources),
+        "resources": type(job.resources)(toclone=job.resources, custom_map=resource_in_jail),
         "log": job.log._plainstrings(),
         "rule": job.rule.name,
         "jobid": job.jobid,

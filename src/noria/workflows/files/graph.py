@@ -6,7 +6,7 @@ import os
 from collections.abc import Set
 from itertools import filterfalse
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from snakemake.io import is_flagged
 
@@ -15,12 +15,9 @@ from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.files.inputs import is_hidden, names_in, normal_name, starts_of, strings_in
 from noria.workflows.files.listing import folders_outside, is_inside
-from noria.workflows.files.side_files import WriteRight, is_data
+from noria.workflows.files.side_files import UNNAMED_RESULTS, WriteRight, is_data
 from noria.workflows.files.sources import may_travel
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
-
-UNNAMED_RESULTS: Final = frozenset({"Rplots.pdf"})
-"""R draws there unless a script names another file."""
 
 
 class WorkflowFiles:
@@ -30,7 +27,7 @@ class WorkflowFiles:
         self._dag = dag
         self._undeclared = undeclared
         self._configured = names_in(strings_in(dag.workflow.config))
-        self._job_count = -1
+        self._version = -1, -1
         self._makers: dict[str, tuple[Any, bool]] = {}
         """The job that makes each file, and whether the file is temporary."""
         self._written_folders: set[str] = set()
@@ -43,10 +40,11 @@ class WorkflowFiles:
         self.update()
 
     def update(self) -> None:
-        """Learn what the jobs read and write. Only a checkpoint adds jobs."""
-        if len(self._dag.jobs) == self._job_count:
+        """Learn what the jobs read and write. Only a checkpoint changes that."""
+        version = len(self._dag.jobs), len(self._dag.workflow.checkpoints.created_output)
+        if version == self._version:
             return
-        self._job_count = len(self._dag.jobs)
+        self._version = version
         for job in self._dag.jobs:
             products = {normal_name(file): file for file in job.products()}
             for name, file in products.items():
@@ -134,7 +132,8 @@ class WorkflowFiles:
         if not is_data(relative) or all(map(starts.isdisjoint, places)):
             return WriteRight.NONE
         is_plain = not Path(name).is_file() or Path(name).stat().st_mode & 0o300 == 0o200
-        return WriteRight.REPLACE if is_plain and self.is_result(name) else WriteRight.ADD
+        is_result = name in UNNAMED_RESULTS or self.is_result(name)
+        return WriteRight.REPLACE if is_plain and is_result else WriteRight.ADD
 
     def is_result(self, name: str) -> bool:
         """Return whether a path lies in a folder that has miners' products, and no input or Snakefile."""

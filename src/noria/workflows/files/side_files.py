@@ -32,6 +32,7 @@ from noria.workflows.files.undeclared import (
     key_of,
 )
 from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport, Listed
+from noria.workflows.jail.scratch import LEFT_MAX
 from noria.workflows.results import restore_mode, restore_time
 
 SIZE_MAX: Final = 1 << 40
@@ -42,6 +43,8 @@ READ_UNASKED: Final = re.compile(
     r"(\A|/)(profiles(/|\Z)|(snakefile|head)\Z)|\.(smk|pin\.txt|linux-.*\.lock)\Z|\.(dist|egg)-info(/|\Z)"
 )
 """Snakemake, Python and Noria take rules, settings and packages from these. ``HEAD`` makes a repository."""
+UNNAMED_RESULTS: Final = frozenset({"Rplots.pdf"})
+"""R draws there unless a script names another file. Each job replaces it, so the last one's stays."""
 SUFFIXES: Final = tuple(map(str.lower, (*CODE_SUFFIXES, *DOCUMENT_SUFFIXES, *output.CODE_SUFFIXES)))
 
 
@@ -116,6 +119,16 @@ class SideFiles:
         self.lost = sorted(lost - {name.rpartition("/")[0] for name in lost} - {*self.clashed}) + odd
         self.stale = sorted(filter(os.path.isfile, (name for name in lost if new[name].size >= 0)))
 
+    def note_scratch(self, product: str) -> list[str]:
+        """Record and return what the job with this `product` has left in its scratch space."""
+        now = time.time_ns()
+        left = filter(_is_plausible, self._report["scratch"][:LEFT_MAX])
+        new = {
+            key_of(name): ChangeRecord(size, now, mode & 0o777, "", product) for name, size, mode, _ in left
+        }
+        self._record.note(new)
+        return sorted(filter(self._record.holds, new))
+
     def _has_written(self, name: str, copy: Path, mode: int) -> bool:
         """Put a file's `copy`, or its new end, into place if the job may do that. Return whether so."""
         if not _is_own_file(copy):
@@ -125,7 +138,7 @@ class SideFiles:
         # The job has not seen that other change, so one of the two would be missing from the file.
         # Another run in this folder may have made it.
         is_unseen = Path(name).is_file() and Path(name).stat().st_mtime_ns != self._seen_ns.get(name)
-        if is_unseen or self._record.has_changed_since(name, self._turn):
+        if name not in UNNAMED_RESULTS and (is_unseen or self._record.has_changed_since(name, self._turn)):
             self.clashed.append(name)
             if self._record.has_returned(name) and not self._is_same(name, copy):
                 Path(name).unlink()

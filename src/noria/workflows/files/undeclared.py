@@ -20,18 +20,24 @@ from noria.workflows.files.listing import STATE, ProjectListing
 from noria.workflows.jail.orders import FOLDER, REMOVED
 
 RECORDS_MAX: Final = 100_000
+SCRATCH_MAX: Final = 1000
+"""Every job gets a stand-in for each of these, so a workflow's litter must not pile up."""
 RETURNED: Final = -4
 REMODED: Final = -5
 """The sizes in the record of a file that has returned, and of a path of which only a new mode is lost."""
 
 
 class ChangeRecord(NamedTuple):
-    """A job's change. The time of a file that has returned is that of this machine's copy."""
+    """A job's change. The time of a file that has returned is that of this machine's copy.
+
+    A path in scratch space has the `product` of the job that has left it.
+    """
 
     size: int
     time_ns: int
     mode: int = 0
     text: str = ""
+    product: str = ""
 
 
 RETURNED_FOLDER: Final = ChangeRecord(RETURNED, 0)
@@ -40,7 +46,7 @@ RETURNED_FOLDER: Final = ChangeRecord(RETURNED, 0)
 class UndeclaredFiles:
     """The record outlasts a run, since the job that reads such a file may belong to the next.
 
-    One thread may `note` changes while another plans jobs.
+    One thread may `note` changes while another plans jobs. Jobs may run `without` some scratch files.
 
     Attributes
     ----------
@@ -48,7 +54,8 @@ class UndeclaredFiles:
         The number of jobs whose changes this run has noted.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, without: Collection[str] = ()) -> None:
+        self._without = tuple(f"{key_of(name)}/" for name in without)
         self._path = STATE / "undeclared.json"
         self._lock = threading.Lock()
         self._records: dict[str, ChangeRecord] = {}
@@ -57,8 +64,8 @@ class UndeclaredFiles:
         with suppress(OSError, ValueError, TypeError, AttributeError):
             stored = json.loads(self._path.read_bytes())
             self._records = {
-                name: ChangeRecord(int(size), int(time_ns), int(mode), str(text))
-                for name, (size, time_ns, mode, text) in stored.items()
+                name: ChangeRecord(int(size), int(time_ns), int(mode), *map(str, texts))
+                for name, (size, time_ns, mode, *texts) in stored.items()
             }
 
     def note(self, new: dict[str, ChangeRecord]) -> None:
@@ -66,7 +73,10 @@ class UndeclaredFiles:
         if not new:
             return
         with self._lock:
-            self._records = dict(list((self._records | new).items())[-RECORDS_MAX:])
+            records = self._records | new
+            for name in [name for name, record in records.items() if record.product][:-SCRATCH_MAX]:
+                del records[name]
+            self._records = dict(list(records.items())[-RECORDS_MAX:])
         self._turns |= dict.fromkeys(new, self.turn + 1)
         self.turn += 1
         STATE.mkdir(parents=True, exist_ok=True)
@@ -90,10 +100,15 @@ class UndeclaredFiles:
     def holds(self, name: str) -> bool:
         """Return whether this machine lacks the latest version of a file."""
         record = self.get(name)
-        if record is None or record.size in (RETURNED, REMODED):
+        if record is None or record.size in (RETURNED, REMODED) or self._is_waived(key_of(name), record):
             return False
         time_ns = _time_ns(name)
         return time_ns is None or (record.size != FOLDER and time_ns < record.time_ns)
+
+    def is_scratch(self, name: str) -> bool:
+        """Return whether a job has left a path in its scratch space."""
+        record = self.get(name)
+        return record is not None and bool(record.product)
 
     def outdated(self, paths: Set[str]) -> list[str]:
         """Return this machine's files at or below the `paths` that a job has since changed or removed."""
@@ -116,7 +131,7 @@ class UndeclaredFiles:
         listing.rows = [
             (name, size, modes.get(key, mode), at) for key, name, size, mode, at in rows if key not in held
         ]
-        for name, (size, time_ns, mode, text) in held.items():
+        for name, (size, time_ns, mode, text, _) in held.items():
             listing.links.pop(name, None)
             listing.detours.pop(name, None)
             if text and not os.path.isabs(name):  # noqa: PTH117
@@ -125,6 +140,14 @@ class UndeclaredFiles:
                 listing.rows.append((os.path.relpath(name), size, mode, time_ns))
         written = {name for name, record in records.items() if record.size != REMODED}
         return [name for name, size, _, _ in listing.rows if size > 0 and key_of(name) in written]
+
+    def _is_waived(self, name: str, record: ChangeRecord) -> bool:
+        """Return whether later jobs need not see a scratch file."""
+        if not record.product:
+            return False
+        # Nobody can delete such a file, so one of an earlier run goes with its job's product.
+        is_former = name not in self._turns and not os.path.lexists(record.product)
+        return is_former or f"{name}/".startswith(self._without)
 
     def _snapshot(self) -> dict[str, ChangeRecord]:
         with self._lock:

@@ -12,13 +12,15 @@ import signal
 import stat
 import sys
 import time
+from collections.abc import Callable, Iterable
 from contextlib import chdir, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.jail.links import ProjectLinks
 from noria.workflows.jail.orders import JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
 
@@ -72,6 +74,9 @@ ABSENT: Final = (
     "owners to offer it with --native-path, or make the rule local"
 )
 
+Naming: TypeAlias = Callable[[Iterable[str]], list[str]]
+"""Returns the names that some stand-ins have in the listing."""
+
 
 def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     """Run a job. `moved` has the names that the steps expect for files that have arrived elsewhere.
@@ -97,8 +102,13 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     texts = [text for step in steps for text in step["commands"]]
     texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
     links = ProjectLinks(order["links"], order["detours"])
+    scratch = ScratchSpace(order)
     stand_ins = StandIns(CLOCKED, STATE)
     made: dict[str, os.stat_result] = {}
+
+    def names_of(places: Iterable[str]) -> list[str]:
+        return scratch.names_of(links.names_of(places))
+
     try:
         for step in steps:
             _prepare(step)
@@ -111,17 +121,15 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         links.lay_detours()
         if links.taken and any(map(READS_LINKS.search, texts)):
             raise RuntimeError(DETOURED.format(names=some(links.taken)))
-        listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
-        listing += [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
         # Simultaneous jobs can all append to a file only if each returns no more than its own end.
         starts = digests_of(
             name for name in order["growing"] if os.path.isfile(name) and os.path.getsize(name)
         )
-        stand_ins.lay(listing, order["growing"])
+        _lay_stand_ins(order, stand_ins, links, scratch)
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
-        measures = _run_watched(order, stand_ins, links)
+        measures = _run_watched(order, stand_ins, names_of)
         removed, remoded = stand_ins.altered()
-        gone = links.names_of(removed) + [name for name in sent if not os.path.lexists(name)]
+        gone = names_of(removed) + [name for name in sent if not os.path.lexists(name)]
         made = statuses(name for name in products if name not in led)
         if shown := links.shown_in(name for name, one in made.items() if stat.S_ISREG(one.st_mode)):
             raise RuntimeError(DETOURED.format(names=some(shown)))
@@ -133,7 +141,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         _hold_place(name)
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
-    laid = [*links.names_of(stand_ins.folders), *order["links"], *order["detours"]]
+    laid = [*names_of(stand_ins.folders), *order["links"], *order["detours"]]
     after = versions(order["mount"])
     changes = changes_of(sent, after, gone, laid, products)
     times = {name: after[name][1] for name, size, _, _ in changes if size >= 0}
@@ -141,15 +149,26 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     return {
         "measures": measures,
         "changes": changes,
+        "scratch": scratch.left(),
         "appended": pack_changes(changes, stand_ins.appended() | grown(starts), order["side_folder"]),
-        "remoded": dict(zip(links.names_of(remoded), remoded.values(), strict=True)),
+        "remoded": dict(zip(names_of(remoded), remoded.values(), strict=True)),
         "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},
         "links": new_links,
         "modes": _unusual_modes(made, order["umask"]),
     }
 
 
-def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> list[list[Measure]]:
+def _lay_stand_ins(order: JobOrder, stand_ins: StandIns, links: ProjectLinks, scratch: ScratchSpace) -> None:
+    scratch.prepare()
+    at_home = scratch.home_rows(order["listing"])
+    listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
+    settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
+    growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
+    stand_ins.lay(listing + at_home + settings, growing)
+    scratch.watch()
+
+
+def _run_watched(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
     base = _variables(order)
     earlier = _processes()
@@ -159,18 +178,18 @@ def _run_watched(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> l
         measures = [each for layer in layers for each in _run_layer(layer, base)]
         _await_background(earlier)
     except (RuntimeError, OSError) as error:
-        if miss := _miss(order, stand_ins, links):
+        if miss := _miss(order, stand_ins, names_of):
             raise miss from error
         raise
-    if miss := _miss(order, stand_ins, links):
+    if miss := _miss(order, stand_ins, names_of):
         raise miss
     return measures
 
 
-def _miss(order: JobOrder, stand_ins: StandIns, links: ProjectLinks) -> RuntimeError | None:
+def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeError | None:
     missed: Missed = {
-        "files": links.names_of(stand_ins.used()),
-        "folders": links.names_of(stand_ins.entered()),
+        "files": names_of(stand_ins.used()),
+        "folders": names_of(stand_ins.entered()),
         "programs": sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     reasons = {
@@ -234,6 +253,9 @@ def _prepare(step: RuleStep) -> None:
     os.makedirs(step["env"]["TMPDIR"], exist_ok=True)
     for name, content in step["scripts"].items():
         Path(name).write_bytes(content)
+    for name, (mode, time_ns) in step["sources"].items():
+        os.chmod(name, mode)
+        os.utime(name, ns=(time_ns, time_ns))
     for name in step["pipes"]:
         os.mkfifo(name)
 

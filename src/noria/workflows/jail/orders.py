@@ -28,6 +28,8 @@ class JobReport(TypedDict):
         Those of each step.
     changes
         The undeclared ones. In the side folder, the content of a file has its index as its name.
+    scratch
+        What it has left in the home folder or a temporary one. None of that returns.
     appended
         The changed files of which only the new end is there.
     remoded
@@ -40,6 +42,7 @@ class JobReport(TypedDict):
 
     measures: list[list[Measure]]
     changes: list[Change]
+    scratch: list[Change]
     appended: list[str]
     remoded: dict[str, int]
     times: dict[str, int]
@@ -59,6 +62,7 @@ class RuleStep(TypedDict):
     """One rule's part of a job.
 
     It has one of `commands` for each repeat of a benchmark, and `scripts` holds the files that these start.
+    Those that are cached sources have their modes and times in `sources`.
     `products` are its outputs and logs, of which `touched` need not be written and `pipes` are no files.
     A folder in `touched` ends with a slash. `shadow` is the rule's directive, and then it also has `inputs`.
     """
@@ -66,6 +70,7 @@ class RuleStep(TypedDict):
     shell: str
     commands: list[str]
     scripts: dict[str, bytes]
+    sources: dict[str, tuple[int, int]]
     env: dict[str, str]
     products: list[str]
     touched: list[str]
@@ -91,8 +96,10 @@ class JobOrder(TypedDict):
         A link to the highest folder above the project in which a job can write.
     side_folder
         The folder in which the job's undeclared files return.
-    settings
-        The names and sizes of the user's files of settings, from the home folder.
+    home, settings
+        The user's home folder, and the names and sizes of the files of settings there.
+    caches
+        A pattern for the names of what libraries leave in scratch space.
     variables, python_path
         The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
     expected
@@ -112,7 +119,9 @@ class JobOrder(TypedDict):
     growing: list[str]
     mount: str
     side_folder: str
+    home: str
     settings: dict[str, int]
+    caches: str
     variables: dict[str, str]
     python_path: list[str]
     umask: int

@@ -1,0 +1,86 @@
+"""Rules that use the home folder and temporary ones, which each jail has for itself."""
+
+import shutil
+from uuid import uuid4
+
+import pytest
+
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
+
+PASSING = """
+    rule leaves:
+        output: touch("left")
+        shell:
+            "mkdir ~/state $TMPDIR/{config[name]}; echo 1 | tee ~/state/a $TMPDIR/{config[name]}/a > ~/log;"
+            "echo > ~/gone; echo > $(mktemp -p ~); mkdir ~/.cache"
+    rule tidies:
+        input: "left"
+        output: touch("tidied")
+        shell: "rm ~/gone; echo 2 >> ~/log"
+    rule looks:
+        input: "tidied", "../home/data/a.csv"
+        output: "looks"
+        shell: "(ls ~/state $TMPDIR/{config[name]}; stat -c %s ~/log; cat ~/data/*; ls -d ~/[dg]*) > {output}"
+    rule reads:
+        input: "left"
+        output: "reads-{place}"
+        params: folder=lambda wildcards: "~/state" if wildcards.place == "home" else f"/tmp/{config['name']}"
+        shell: "(cat {params.folder}/a || echo none) > {output}"
+"""
+STATED = """
+    rule copies:
+        input: workflow.source_path("table.csv")
+        output: directory("copies")
+        resources: tmpdir=config["far"]
+        shell: "mkdir {output}; cp -p {input} {resources.tmpdir}; mv $TMPDIR/table.csv {output}"
+    rule inside:
+        output: "inside"
+        resources: tmpdir="scratch/deep"
+        shell: "echo $TMPDIR > {output}"
+"""
+
+
+@pytest.mark.long
+def test_a_later_job_sees_scratch_files_and_fails_if_it_reads_one(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, PASSING, {"../home/data/a.csv": "data\n"})
+    name = uuid4().hex
+    home = tmp_path / "home"
+
+    def run(*words):
+        return snakemake(
+            folder, *words, *IN_JAIL, "--keep-going", "--config", f"name=n{name}", HOME=str(home)
+        )
+
+    done = run("looks", "reads-tmp")
+    assert (folder / "looks").exists(), done.stdout
+    seen = f"/.home/state:\na\n\n/tmp/n{name}:\na\n4\ndata\n/.home/data\n"
+    assert (folder / "looks").read_text() == seen
+    assert f"An earlier job has left '/tmp/n{name}/a'" in done.stdout
+    assert "leaves leaves" in done.stdout
+    assert "/tmp." not in done.stdout
+    assert ".cache" not in done.stdout
+    assert "without declaring" not in done.stdout
+    assert [path.name for path in home.iterdir()] == ["data"]
+
+    done = run("reads-home", "reads-tmp", f"--noria-without=/tmp/n{name}")
+    assert f"An earlier job has left '{home}/state/a'" in done.stdout
+    assert (folder / "reads-tmp").read_text() == "none\n"
+
+    # Its folders must be gone, or `mkdir` would fail.
+    done = run("left", "--force")
+    assert done.returncode == 0, done.stdout
+
+
+def test_a_stated_tmpdir_and_a_cached_source_give_the_local_files(tmp_path):
+    require_jail()
+    trees = []
+    for words in ["--cores", "1"], IN_JAIL:
+        folder = project_with(tmp_path, STATED, {"table.csv": "1\n"})
+        done = snakemake(folder, "copies", "inside", *words, "--config", f"far={tmp_path}/disk/scratch")
+        assert done.returncode == 0, done.stdout
+        age = (folder / "copies/table.csv").stat().st_mtime - (folder / "table.csv").stat().st_mtime
+        trees.append((tree_of(folder), abs(age) < 0.001))
+        shutil.rmtree(folder)
+    assert trees[1] == trees[0]
