@@ -5,9 +5,11 @@ from __future__ import annotations
 import statistics
 import time
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from benchmarks.report import Table
+
+Value = TypeVar("Value")
 
 
 class Row(NamedTuple):
@@ -29,9 +31,9 @@ def stays_within(ours: Sequence[float], theirs: Sequence[float], ratio_max: floa
     return verdicts.pop() if len(verdicts) == 1 else None
 
 
-def alternate(rounds: int, *sides: Callable[[], float]) -> list[list[float]]:
+def alternate(rounds: int, *sides: Callable[[], Value]) -> list[list[Value]]:
     """Return each side's values. Every other round runs backwards, to cancel a drift."""
-    values: list[list[float]] = [[] for _ in sides]
+    values: list[list[Value]] = [[] for _ in sides]
     for number in range(rounds):
         for side, found in list(zip(sides, values, strict=True))[:: -1 if number % 2 else 1]:
             found.append(side())

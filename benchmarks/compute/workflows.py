@@ -11,7 +11,8 @@ The rows share a local network of two miners with one core each. They need bubbl
   that no miner has made.
 - `conda`: A new process opens a job and runs one command, with or without an environment that both miners
   have installed and that has its lock. The clock runs from the start of the process to the result. The
-  environment has 90 generated packages of 100 small files, and its channel is on loopback.
+  environment has 90 generated packages of 100 small files, and its channel is on loopback. A second row
+  leaves out the wait for the block that opens the job, which lasts a random number of slots on both sides.
 - `rules`: Snakemake runs 100 rules that sleep for a second, on the miners or with `--cores 2`. A first rule
   opens the job. The clock runs between two local rules, of which one follows that rule, and one all others.
   Both sides have the normal priority, since a miner's default lets any other program delay its calls. Both
@@ -55,12 +56,21 @@ RULES_RATIO_MAX: Final = 1.3
 SCHEDULER: Final = ("--scheduler", "greedy")
 
 FIRST_CALL: Final = """
-import sys
+import sys, time
 from noria import NativeExecutor
+from noria.market.requester.job_contract import JobContract
 
+async def timed_open(*arguments, open_job=JobContract.open):
+    global opening
+    begin = time.perf_counter()
+    job = await open_job(*arguments)
+    opening = time.perf_counter() - begin
+    return job
+
+JobContract.open = timed_open
 budget, conda, *command = sys.argv[1:]
 with NativeExecutor(budget, conda=conda, time_limit="1m", progress=False) as executor:
-    print(executor.submit_command(command).result().decode(), end="", flush=True)
+    print(executor.submit_command(command).result().decode().strip(), opening, flush=True)
 """
 SNAKEFILE: Final = """
 rule end:
@@ -159,7 +169,8 @@ def measure_upload(run: Run) -> list[Row]:
     ]
 
 
-def first_call_seconds(run: Run, conda: str, *command: str) -> float:
+def first_call_seconds(run: Run, conda: str, *command: str) -> tuple[float, float]:
+    """Return the time to the first result, with and without the wait for the job's block."""
     words = [sys.executable, "-c", FIRST_CALL, BUDGET, conda, *command]
     variables = run.variables
     begin = time.perf_counter()
@@ -167,8 +178,9 @@ def first_call_seconds(run: Run, conda: str, *command: str) -> float:
         assert process.stdout is not None
         line = process.stdout.readline()
         seconds = time.perf_counter() - begin
-    assert (line, process.returncode) == ("tool 1.0\n", 0), line
-    return seconds
+    result, _, opening = line.rpartition(" ")
+    assert (result, process.returncode) == ("tool 1.0", 0), line
+    return seconds, seconds - float(opening)
 
 
 def measure_conda(run: Run) -> list[Row]:
@@ -186,18 +198,24 @@ def measure_conda(run: Run) -> list[Row]:
         partial(first_call_seconds, run, "", "sh", "-c", "echo tool 1.0"),
     )
     assert len(run.channel.downloads) == downloads, "a miner has installed the environment again"
-    seconds, plain_seconds = statistics.median(ours), statistics.median(plain)
+    titles = "A second job's first call with an installed environment", "The same, without the opening block"
     return [
-        Row(
-            "A second job's first call with an installed environment",
-            f"{seconds:.2f} s",
-            "without one",
-            f"{plain_seconds:.2f} s",
-            f"{seconds - plain_seconds:+.2f} s",
-            f"≤ +{LATER_SECONDS_MAX:.0f} s",
-            stays_within(ours, [each + LATER_SECONDS_MAX for each in plain], 1),
-        )
+        conda_row(title, [each[index] for each in ours], [each[index] for each in plain])
+        for index, title in enumerate(titles)
     ]
+
+
+def conda_row(title: str, ours: list[float], plain: list[float]) -> Row:
+    seconds, plain_seconds = statistics.median(ours), statistics.median(plain)
+    return Row(
+        title,
+        f"{seconds:.2f} s",
+        "without one",
+        f"{plain_seconds:.2f} s",
+        f"{seconds - plain_seconds:+.2f} s",
+        f"≤ +{LATER_SECONDS_MAX:.0f} s",
+        stays_within(ours, [each + LATER_SECONDS_MAX for each in plain], 1),
+    )
 
 
 def rules_seconds(run: Run, rules: int, *options: str) -> float:
