@@ -30,12 +30,14 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
 
     def __post_init__(self) -> None:
         """Prepare Snakemake, which makes these settings only if the user has chosen this executor."""
+        from noria.workflows.groups import ignore_groups
         from noria.workflows.limits import accept_cores_or_jobs
         from noria.workflows.software.reruns import choose_common, count_environments
 
         choose_common(self.conda)
         count_environments()
         accept_cores_or_jobs()
+        ignore_groups()
 
 
 common_settings = CommonSettings(
