@@ -24,7 +24,8 @@ def submit(self, info, call):
         if isinstance(outcome, Exception):
             future.set_exception(outcome)
         else:
-            empty = dict(measures=[[]], changes=[], scratch=[], appended=[], remoded={}, times={}, links={}, modes={})
+            empty = dict(measures=[[]], changes=[], scratch=[], appended=[], remoded={}, times={})
+            empty |= dict(links={}, modes={})
             for name in info.job.output:
                 open(name, "a").close()
             future.set_result(empty | outcome)

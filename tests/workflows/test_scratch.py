@@ -13,7 +13,7 @@ PASSING = """
         output: touch("left")
         shell:
             "mkdir ~/state $TMPDIR/{config[name]}; echo 1 | tee ~/state/a $TMPDIR/{config[name]}/a > ~/log;"
-            "echo > ~/gone; echo > $(mktemp -p ~); mkdir ~/.cache"
+            "mv $(mktemp) ~/gone; echo > $(mktemp -p ~); mkdir ~/.cache; mkfifo ~/pipe"
     rule tidies:
         input: "left"
         output: touch("tidied")
@@ -33,11 +33,30 @@ STATED = """
         input: workflow.source_path("table.csv")
         output: directory("copies")
         resources: tmpdir=config["far"]
-        shell: "mkdir {output}; cp -p {input} {resources.tmpdir}; mv $TMPDIR/table.csv {output}"
+        shell: "mkdir {output}; cp -p {input} {resources.tmpdir}; cp -p $TMPDIR/*.csv {output}"
+    rule apart:
+        input: "copies"
+        output: "apart"
+        resources: tmpdir=config["far"] + "-2"
+        shell: "ls $TMPDIR > {output}; rm -r {resources.tmpdir}"
     rule inside:
         output: "inside"
         resources: tmpdir="scratch/deep"
         shell: "echo $TMPDIR > {output}"
+"""
+AFTER_A_LOCAL_RUN = """
+    rule reuses:
+        input: lambda wildcards: ["reuses-1"] if wildcards.n == "2" else []
+        output: "reuses-{n}"
+        shell: "echo {wildcards.n} > ~/s.txt; cat ~/s.txt ~/project/Snakefile | head -1 > {output}"
+    rule renews:
+        output: touch("renewed")
+        shell: "cd; echo new > value.txt"
+    rule here:
+        input: "renewed"
+        output: "here"
+        localrule: True
+        shell: "cat ~/value.txt > {output}"
 """
 
 
@@ -57,7 +76,7 @@ def test_a_later_job_sees_scratch_files_and_fails_if_it_reads_one(tmp_path):
     assert (folder / "looks").exists(), done.stdout
     seen = f"/.home/state:\na\n\n/tmp/n{name}:\na\n4\ndata\n/.home/data\n"
     assert (folder / "looks").read_text() == seen
-    assert f"An earlier job has left '/tmp/n{name}/a'" in done.stdout
+    assert f"it uses '/tmp/n{name}/a', which an earlier job has left" in done.stdout
     assert "leaves leaves" in done.stdout
     assert "/tmp." not in done.stdout
     assert ".cache" not in done.stdout
@@ -65,7 +84,7 @@ def test_a_later_job_sees_scratch_files_and_fails_if_it_reads_one(tmp_path):
     assert [path.name for path in home.iterdir()] == ["data"]
 
     done = run("reads-home", "reads-tmp", f"--noria-without=/tmp/n{name}")
-    assert f"An earlier job has left '{home}/state/a'" in done.stdout
+    assert f"it uses '{home}/state/a', which an earlier job has left" in done.stdout
     assert (folder / "reads-tmp").read_text() == "none\n"
 
     # Its folders must be gone, or `mkdir` would fail.
@@ -78,9 +97,27 @@ def test_a_stated_tmpdir_and_a_cached_source_give_the_local_files(tmp_path):
     trees = []
     for words in ["--cores", "1"], IN_JAIL:
         folder = project_with(tmp_path, STATED, {"table.csv": "1\n"})
-        done = snakemake(folder, "copies", "inside", *words, "--config", f"far={tmp_path}/disk/scratch")
+        done = snakemake(folder, "apart", "inside", *words, "--config", f"far={tmp_path}/disk/scratch")
         assert done.returncode == 0, done.stdout
         age = (folder / "copies/table.csv").stat().st_mtime - (folder / "table.csv").stat().st_mtime
         trees.append((tree_of(folder), abs(age) < 0.001))
         shutil.rmtree(folder)
     assert trees[1] == trees[0]
+
+
+@pytest.mark.long
+def test_no_rule_reads_the_scratch_files_of_a_local_run(tmp_path):
+    require_jail()
+    folder = project_with(
+        tmp_path / "real", AFTER_A_LOCAL_RUN, {"../s.txt": "old\n", "../value.txt": "old\n"}
+    )
+    home = tmp_path / "home"
+    home.symlink_to("real")
+    done = snakemake(folder, "reuses-2", *IN_JAIL, HOME=str(home))
+    assert done.returncode == 0, done.stdout
+    assert (folder / "reuses-2").read_text() == "2\n"
+    assert "at the same time" not in done.stdout
+    done = snakemake(folder, "here", *IN_JAIL, HOME=str(home))
+    assert f"renews failed on Noria: it has rewritten '{home}/value.txt'" in done.stdout
+    done = snakemake(folder, "here", *IN_JAIL, HOME=str(folder))
+    assert "move it to a folder of its own" in done.stdout

@@ -1,7 +1,13 @@
 """A job gets what its code takes from the user's shell, or the user is told."""
 
 import os
+from pathlib import Path
+from types import SimpleNamespace
 
+import pytest
+
+from noria.workflows.errors import RuleRefused
+from noria.workflows.software.session import UserSession
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
 
@@ -41,3 +47,37 @@ def test_variables_and_loose_modules_travel_but_settings_and_own_programs_are_na
     assert f"own_program gets the miner's rev, and not your {tmp_path}/bin/rev" in done.stdout
     assert "SandboxWarning" not in done.stdout
     assert "runs again" not in done.stdout
+
+
+def _session_of(tmp_path, monkeypatch, files, text=""):
+    """Return what a job gets that runs `text` and the first of some files. A rule writes ``made.py``."""
+    monkeypatch.chdir(project_with(tmp_path, "", files))
+    session = UserSession(SimpleNamespace(included=[]), (), (), lambda name: name == "made.py")
+    return session.of_job([text], list(map(Path, files))[:1], ())
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"a.sh": "echo ${MODEL_PATH:-none}"},
+        {"a.py": "import helper", "helper.py": "os.getenv('MODEL_PATH')"},
+        {"a.R": "source('R/b.R')", "R/b.R": "source('c.R')", "R/c.R": "Sys.getenv('MODEL_PATH')"},
+    ],
+)
+def test_a_path_in_a_variable_is_refused_in_helpers_too(tmp_path, monkeypatch, files):
+    monkeypatch.setenv("MODEL_PATH", "/models/large")
+    with pytest.raises(RuleRefused, match="--envvars MODEL_PATH"):
+        _session_of(tmp_path, monkeypatch, files)
+
+
+def test_arithmetic_and_lists_of_options_get_their_variables(tmp_path, monkeypatch):
+    monkeypatch.setenv("SEED", "7")
+    monkeypatch.setenv("JAVA_TOOL_OPTIONS", "-Djava.io.tmpdir=/scratch -Duser.language=de")
+    variables = _session_of(tmp_path, monkeypatch, {}, "echo $((1 + SEED))").variables
+    assert (variables["SEED"], variables["JAVA_TOOL_OPTIONS"]) == ("7", "-Duser.language=de")
+
+
+def test_code_that_a_miner_has_written_chooses_no_modules(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "project"))
+    files = {"a.py": "import made", "made.py": "import patients", "patients/table.csv": ""}
+    assert _session_of(tmp_path, monkeypatch, files).modules == {"made.py"}

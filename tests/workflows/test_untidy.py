@@ -11,7 +11,7 @@ import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only i
 from noria.workflows.files.graph import WorkflowFiles
 from noria.workflows.files.listing import list_project
 from noria.workflows.files.misses import REPEATS_MAX, MissedPaths, missed_by
-from noria.workflows.files.side_files import SideFiles
+from noria.workflows.files.side_files import SideFiles, WriteRight
 from noria.workflows.files.undeclared import SCRATCH_MAX, UndeclaredFiles
 from noria.workflows.jail.orders import FOLDER, REMOVED
 from tests.native.jails import require_jail
@@ -244,6 +244,8 @@ def test_the_last_of_rs_unnamed_plots_stays():
     for text in "one", "two":
         assert _take(undeclared, ["Rplots.pdf"], turn=0, text=text).returned
     assert Path("Rplots.pdf").read_text() == "two"
+    files = _files(undeclared, Job(input=["Rplots.pdf"], output=["a"], is_local=False))
+    assert files.right_to("Rplots.pdf", set(), set()) == WriteRight.ADD
 
 
 def test_a_checkpoint_that_exchanges_jobs_changes_what_is_made():
@@ -259,7 +261,12 @@ def test_a_miner_cannot_pile_up_scratch_files():
     _take(undeclared, ["Makefile"])
     for job in range(12):
         left = [(f"/tmp/left-{job}/{number}", 1, 0o644, "") for number in range(5000)]
-        report = {"changes": [], "scratch": [("/tmp/\0", 1, 0, ""), *left], "appended": [], "times": {}}
+        report = {
+            "changes": [],
+            "scratch": [("/tmp/\0", 1, 0, ""), ("Makefile", 1, 0, ""), *left],
+            "appended": [],
+            "times": {},
+        }
         SideFiles(undeclared, report, 0, [], lambda _: None).note_scratch("product")
     listing = list_project([], [], set())
     undeclared.amend(listing, [])

@@ -45,7 +45,7 @@ UNUSUAL = """
     rule permitted:
         input: "flag", "tool"
         output: "permitted"
-        shell: "(./tool; find data tool kept -printf '%p %m\\n') > {output}"
+        shell: "(./tool; find data tool kept ! -name 'side-*' -printf '%p %m\\n') > {output}"
     rule copies_large:
         input: "large"
         output: "large.txt", "large.link"

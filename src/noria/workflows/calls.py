@@ -14,7 +14,6 @@ from snakemake.io import is_flagged
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.native.client.conda.option import CondaLocks
 from noria.native.jail.folder import TOP
-from noria.native.jail.worker import CACHES
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.choice import ChosenFiles, FileChooser
 from noria.workflows.files.inputs import named_paths, normal_name
@@ -62,8 +61,8 @@ class CallPlanner:
         self._is_local = dag.workflow.executor_settings.local
         subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
-        self._session = UserSession(dag.workflow, declared, without)
         self.chooser = FileChooser(dag, shared, without, undeclared)
+        self._session = UserSession(dag.workflow, declared, without, self.chooser.files.is_written)
 
     def plan(
         self,
@@ -118,8 +117,8 @@ class CallPlanner:
             mount=TOP,
             side_folder=side_folder,
             home=str(Path.home()),
+            real_home=str(Path.home().resolve()),
             settings=session.settings,
-            caches=CACHES.pattern,
             variables=session.variables,
             python_path=[] if stated else list(map(str, self._session.python_path)),
             umask=self._session.umask,

@@ -57,6 +57,7 @@ ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
 )
 """Outputs arrive on this disk, so Snakemake must check, protect and store them as it does a local job's."""
+AT_HOME: Final = "Noria cannot run a workflow in your home folder itself: move it to a folder of its own"
 SLOW_ENTRIES: Final = 4000
 """So many stand-ins cost each job about half a second."""
 SLOW: Final = (
@@ -92,12 +93,12 @@ NEVER_RETURNED: Final = (
     "old version here, and run that rule again"
 )
 DISCARDED: Final = (
-    "{rule} leaves {names} in its machine's scratch space, so a later rule cannot read that. If one does, "
-    "declare it as an output"
+    "{rule} leaves {names} in its machine's scratch space, so that does not return. If a later rule needs "
+    "it, declare it as an output"
 )
 NOT_KEPT: Final = (
-    "An earlier job has left {names} in its machine's scratch space: declare it as that rule's output. If "
-    "jobs can miss it, as they can a cache, name it in --noria-without"
+    "it uses {names}, which an earlier job has left in its machine's scratch space: declare that as an "
+    "output. If jobs can miss it, as they can a cache, name it in --noria-without"
 )
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
@@ -113,6 +114,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         super().__init__(workflow, logger)
         if workflow.remote_execution_settings.immediate_submit:
             raise WorkflowError("Noria has no --immediate-submit: use `noria job submit snakemake ...`")
+        if Path.cwd() == Path.home().resolve():
+            raise WorkflowError(AT_HOME)
         workflow.storage_settings.shared_fs_usage = ON_THIS_MACHINE
         _prepare_local_conda(workflow)
         self._secrets = dict(workflow.spawned_job_args_factory.envvars())
@@ -271,8 +274,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if shown := [line for line in lines if line and not line.startswith(LOST)]:
             show("\n".join(shown))
         if error is not None:
-            ends += [*side_logs(error, members), *hints, *self._lost_notes(missed_by(error)["files"])]
-            self._fail(info, "\n".join([f"{info.job.name} failed on Noria: {reason_of(error)}", *ends]))
+            reason = f"{info.job.name} failed on Noria: {self._reason_of(error)}"
+            self._fail(info, "\n".join([reason, *ends, *side_logs(error, members), *hints]))
             return
         try:
             self._accept(info.job, call, msgspec.convert(future.result(), JobReport))
@@ -284,14 +287,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         finally:
             shutil.rmtree(call.order["side_folder"], ignore_errors=True)
 
-    def _lost_notes(self, missed: list[str]) -> list[str]:
-        """Say which of a job's `missed` files an earlier job has written."""
-        lost = list(filter(self._undeclared.holds, missed))
-        paths = {
-            NEVER_RETURNED: [name for name in lost if not self._undeclared.is_scratch(name)],
-            NOT_KEPT: [key_of(name) for name in lost if self._undeclared.is_scratch(name)],
-        }
-        return [text.format(names=some(names)) for text, names in paths.items() if names]
+    def _reason_of(self, error: BaseException) -> str:
+        """Say why a call has failed, and whether an earlier job has written the files that it has missed."""
+        lost = list(filter(self._undeclared.holds, missed_by(error)["files"]))
+        if left := list(filter(self._undeclared.is_scratch, lost)):
+            return NOT_KEPT.format(names=some(list(map(key_of, left))))
+        return reason_of(error) + (f"\n{NEVER_RETURNED.format(names=some(lost))}" if lost else "")
 
     def _accept(self, job: Any, call: JobCall, report: JobReport) -> None:
         """Apply the report of a job whose outputs have arrived."""

@@ -23,7 +23,7 @@ from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import is_hidden, normal_name
 from noria.workflows.files.listing import is_inside
 from noria.workflows.jail.orders import JobReport, Measure
-from noria.workflows.steps import own_tmpdir
+from noria.workflows.steps import tmpdir_of
 
 LOG_LINES: Final = 20
 LOG_BYTES: Final = 4096
@@ -48,7 +48,7 @@ async def clear_products(jobs: Sequence[Any]) -> None:
     for job in jobs:
         await job.check_protected_output()
         await job.remove_existing_output()
-        if tmpdir := own_tmpdir(job):
+        if is_inside(tmpdir := normal_name(tmpdir_of(job))):
             Path(tmpdir).mkdir(parents=True, exist_ok=True)
         for file in job.products():
             if is_flagged(file, "update") and await file.exists():

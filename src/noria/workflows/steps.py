@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import inspect
 import os
 import shlex
@@ -76,7 +77,7 @@ def plan_step(job: Any) -> PlannedStep:
         commands=texts,
         scripts=scripts,
         sources={name: (one.st_mode & 0o777, one.st_mtime_ns) for name, one in statuses.items()},
-        env=_variables(job.threads, arguments["resources"].get("tmpdir") or "/tmp"),
+        env=_variables(job.threads, arguments["resources"].tmpdir),
         products=[*map(normal_name, job.output), *logs],
         touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
         pipes=[normal_name(file) for file in job.output if is_flagged(file, "pipe")],
@@ -96,15 +97,18 @@ def output_name(file: Any) -> str:
     return normal_name(file) + "/" * bool(file.is_directory)
 
 
-def own_tmpdir(job: Any) -> str:
-    """Return a job's stated ``tmpdir`` if its jail can have that folder; nothing if it must use ``/tmp``."""
+def tmpdir_of(job: Any) -> str:
+    """Return a job's ``tmpdir`` in its jail, which has an outside folder only for the job's files there."""
     stated = job.resources.get("tmpdir")
     # Snakemake leaves a computed one to the machine that runs a job.
     if not stated or isinstance(stated, TBDString):
-        return ""
+        return "/tmp"
     name = normal_name(stated)
     has_files = any(normal_name(file).startswith(f"{name}/") for file in (*job.input, *job.products()))
-    return str(stated) if is_inside(name) or name == "." or has_files else ""
+    if is_inside(name) or name in (".", "/tmp") or has_files:
+        return str(stated)
+    # Jobs with different folders must not see each other's files.
+    return f"/tmp/tmpdir-{hashlib.sha256(os.fsencode(name)).hexdigest()[:12]}"
 
 
 def _refuse_unsupported(job: Any) -> None:
@@ -145,9 +149,6 @@ def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:
                 return name
         return value
 
-    def resource_in_jail(value: Any) -> Any:
-        return (own_tmpdir(job) or "/tmp") if value is job.resources.get("tmpdir") else in_jail(value)
-
     def mapped(values: Any) -> Any:
         return type(values)(toclone=values, custom_map=in_jail)
 
@@ -158,7 +159,7 @@ def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:
         "params": mapped(job.params),
         "wildcards": job.wildcards,
         "threads": job.threads,
-        "resources": type(job.resources)(toclone=job.resources, custom_map=resource_in_jail),
+        "resources": type(job.resources)(fromdict={**dict(job.resources.items()), "tmpdir": tmpdir_of(job)}),
         "log": job.log._plainstrings(),
         "rule": job.rule.name,
         "jobid": job.jobid,

@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from noria.workflows.files.listing import (
     folders_outside,
     is_inside,
     list_project,
+    rows_of,
 )
 from noria.workflows.files.misses import MissedPaths
 from noria.workflows.files.sources import ProjectSources
@@ -93,6 +95,7 @@ class FileChooser:
     ) -> ChosenFiles:
         """Return the files of a job whose code has `named` some paths, or raise `RuleRefused`."""
         turn = self._undeclared.turn
+        self._undeclared.forget_scratch(products)
         is_steady = self.files.is_steady
         editable = _editable_names(carried, is_steady)
         # Python lists the folders from which it imports, and each such listing would cost a repeat.
@@ -109,6 +112,10 @@ class FileChooser:
         guessed = set(filter(is_steady, self._behind_links(listing, sent - inputs))) - declared
         sent = declared | guessed
         listed = list(listing.rows)
+        # What lies beside an outside file, or what a job has left, has a stand-in.
+        unlisted = named.outside - {name for name, _, _, _ in listed}
+        expected = sorted(filterfalse(self._undeclared.holds, unlisted))
+        listed += rows_of(filterfalse(is_inside, sent))
         # This comes last, because a path that a miner has reported must not choose a file to send.
         growing = self._undeclared.amend(listing, products)
         sent |= self._sources_beside(sent)
@@ -126,8 +133,7 @@ class FileChooser:
             words=named.words | stems,
             listing=listing,
             growing=growing,
-            # What lies beside an outside file has a stand-in, and is sent if the job then misses it.
-            expected=sorted(named.outside - {name for name, _, _, _ in listed}),
+            expected=expected,
             listed=listed,
             turn=turn,
         )

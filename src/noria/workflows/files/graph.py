@@ -132,7 +132,7 @@ class WorkflowFiles:
         if not is_data(relative) or all(map(starts.isdisjoint, places)):
             return WriteRight.NONE
         is_plain = not Path(name).is_file() or Path(name).stat().st_mode & 0o300 == 0o200
-        is_result = name in UNNAMED_RESULTS or self.is_result(name)
+        is_result = name in UNNAMED_RESULTS - self._source_folders or self.is_result(name)
         return WriteRight.REPLACE if is_plain and is_result else WriteRight.ADD
 
     def is_result(self, name: str) -> bool:

@@ -40,6 +40,7 @@ WORD: Final = re.compile(r"""[^\s"'`=,;:|&<>(){}\x00]+""")
 QUOTED: Final = re.compile(r""""([^"\n\x00]+)"|'([^'\n\x00]+)'""")
 PATTERN: Final = re.compile(r"(?=.*[*?])(?=.*[./])(?=.*\w)")
 """A word with a wildcard that is more than an operator."""
+AT_HOME: Final = re.compile(r"(~|\$HOME)/+(.*)")
 SEPARATOR: Final = re.compile(r"[/._-]")
 MATCHES_MAX: Final = 1000
 CODE_BYTES_MAX: Final = 1 << 20
@@ -203,7 +204,10 @@ def around_links(name: str, is_made: Callable[[str], bool], above: tuple[str, ..
 def _add_word(named: NamedPaths, word: str) -> None:
     if len(word) > PATH_LENGTH_MAX or not word.isprintable():
         return
-    word = re.sub(r"\A(~|\$HOME)(?=/)", lambda _: str(Path.home()), word)
+    if found := AT_HOME.match(word):
+        # If the home folder is a link, the project has the name of its target.
+        real = normal_name(Path.home().resolve() / found[2])
+        word = f"{Path.cwd()}/{real}" if is_inside(real) else f"{Path.home()}/{found[2]}"
     for path in _matches(word):
         name = normal_name(path)
         if not is_inside(name):

@@ -98,6 +98,12 @@ def list_project(
     return listing
 
 
+def rows_of(names: Iterable[str]) -> list[Listed]:
+    """Return the rows of those paths that are files."""
+    statuses = {name: Path(name).stat() for name in filter(os.path.isfile, names)}
+    return [(name, one.st_size, one.st_mode & 0o777, one.st_mtime_ns) for name, one in statuses.items()]
+
+
 def is_inside(name: str) -> bool:
     """Return whether a normal path is relative, and stays below the working folder."""
     return name.partition("/")[0] not in ("", ".", "..")

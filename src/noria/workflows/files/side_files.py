@@ -120,14 +120,16 @@ class SideFiles:
         self.stale = sorted(filter(os.path.isfile, (name for name in lost if new[name].size >= 0)))
 
     def note_scratch(self, product: str) -> list[str]:
-        """Record and return what the job with this `product` has left in its scratch space."""
+        """Record what the job with this `product` has left in its scratch space, and return the files."""
         now = time.time_ns()
-        left = filter(_is_plausible, self._report["scratch"][:LEFT_MAX])
-        new = {
-            key_of(name): ChangeRecord(size, now, mode & 0o777, "", product) for name, size, mode, _ in left
-        }
+        new = {}
+        for name, size, mode, _ in filter(_is_plausible, self._report["scratch"][:LEFT_MAX]):
+            if key_of(name).startswith("/"):
+                new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=product)
         self._record.note(new)
-        return sorted(filter(self._record.holds, new))
+        files = sorted(name for name in new if new[name].size >= 0 and self._record.holds(name))
+        self.stale += filter(os.path.isfile, files)
+        return files
 
     def _has_written(self, name: str, copy: Path, mode: int) -> bool:
         """Put a file's `copy`, or its new end, into place if the job may do that. Return whether so."""

@@ -73,14 +73,19 @@ class UndeclaredFiles:
         if not new:
             return
         with self._lock:
-            records = self._records | new
+            records = {name: one for name, one in self._records.items() if name not in new} | new
             for name in [name for name, record in records.items() if record.product][:-SCRATCH_MAX]:
                 del records[name]
-            self._records = dict(list(records.items())[-RECORDS_MAX:])
+            self._store(dict(list(records.items())[-RECORDS_MAX:]))
         self._turns |= dict.fromkeys(new, self.turn + 1)
         self.turn += 1
-        STATE.mkdir(parents=True, exist_ok=True)
-        write_atomically(self._path, json.dumps(self._records).encode(), sync="nothing")
+
+    def forget_scratch(self, products: Collection[str]) -> None:
+        """Let the job with these `products` run again without its scratch files, which nobody can delete."""
+        with self._lock:
+            kept = {name: one for name, one in self._records.items() if one.product not in products}
+            if len(kept) < len(self._records):
+                self._store(kept)
 
     def get(self, name: str) -> ChangeRecord | None:
         """Return a path's record, if it has one."""
@@ -100,10 +105,15 @@ class UndeclaredFiles:
     def holds(self, name: str) -> bool:
         """Return whether this machine lacks the latest version of a file."""
         record = self.get(name)
-        if record is None or record.size in (RETURNED, REMODED) or self._is_waived(key_of(name), record):
+        if record is None or record.size in (RETURNED, REMODED):
+            return False
+        if record.product and f"{key_of(name)}/".startswith(self._without):
             return False
         time_ns = _time_ns(name)
-        return time_ns is None or (record.size != FOLDER and time_ns < record.time_ns)
+        if record.size == FOLDER:
+            # No listing shows this machine's own scratch folders.
+            return time_ns is None or bool(record.product)
+        return time_ns is None or time_ns < record.time_ns
 
     def is_scratch(self, name: str) -> bool:
         """Return whether a job has left a path in its scratch space."""
@@ -114,7 +124,8 @@ class UndeclaredFiles:
         """Return this machine's files at or below the `paths` that a job has since changed or removed."""
         starts = tuple("" if path == "." else f"{key_of(path)}/" for path in paths)
         below = (name for name in self._snapshot() if f"{name}/".startswith(starts))
-        return sorted(name for name in below if os.path.lexists(name) and self.holds(name))
+        here = (name for name in below if os.path.lexists(name) and self.holds(name))
+        return sorted(name for name in here if not (self.is_scratch(name) and Path(name).is_dir()))
 
     def amend(self, listing: ProjectListing, products: Collection[str]) -> list[str]:
         """Make a listing show what earlier jobs have left, except for a job's own `products`.
@@ -141,13 +152,10 @@ class UndeclaredFiles:
         written = {name for name, record in records.items() if record.size != REMODED}
         return [name for name, size, _, _ in listing.rows if size > 0 and key_of(name) in written]
 
-    def _is_waived(self, name: str, record: ChangeRecord) -> bool:
-        """Return whether later jobs need not see a scratch file."""
-        if not record.product:
-            return False
-        # Nobody can delete such a file, so one of an earlier run goes with its job's product.
-        is_former = name not in self._turns and not os.path.lexists(record.product)
-        return is_former or f"{name}/".startswith(self._without)
+    def _store(self, records: dict[str, ChangeRecord]) -> None:
+        self._records = records
+        STATE.mkdir(parents=True, exist_ok=True)
+        write_atomically(self._path, json.dumps(records).encode(), sync="nothing")
 
     def _snapshot(self) -> dict[str, ChangeRecord]:
         with self._lock:

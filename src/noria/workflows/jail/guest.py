@@ -102,7 +102,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     texts = [text for step in steps for text in step["commands"]]
     texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
     links = ProjectLinks(order["links"], order["detours"])
-    scratch = ScratchSpace(order)
+    scratch = ScratchSpace(order["home"], os.readlink(order["mount"]))
     stand_ins = StandIns(CLOCKED, STATE)
     made: dict[str, os.stat_result] = {}
 
@@ -110,6 +110,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         return scratch.names_of(links.names_of(places))
 
     try:
+        scratch.prepare(order["real_home"])
         for step in steps:
             _prepare(step)
         os.makedirs(order["side_folder"])
@@ -159,7 +160,6 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
 
 
 def _lay_stand_ins(order: JobOrder, stand_ins: StandIns, links: ProjectLinks, scratch: ScratchSpace) -> None:
-    scratch.prepare()
     at_home = scratch.home_rows(order["listing"])
     listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
     settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]

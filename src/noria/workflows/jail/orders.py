@@ -96,10 +96,10 @@ class JobOrder(TypedDict):
         A link to the highest folder above the project in which a job can write.
     side_folder
         The folder in which the job's undeclared files return.
-    home, settings
-        The user's home folder, and the names and sizes of the files of settings there.
-    caches
-        A pattern for the names of what libraries leave in scratch space.
+    home, real_home
+        The user's home folder, and its path without links.
+    settings
+        The names and sizes of the user's files of settings, from the home folder.
     variables, python_path
         The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
     expected
@@ -120,8 +120,8 @@ class JobOrder(TypedDict):
     mount: str
     side_folder: str
     home: str
+    real_home: str
     settings: dict[str, int]
-    caches: str
     variables: dict[str, str]
     python_path: list[str]
     umask: int

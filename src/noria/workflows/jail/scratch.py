@@ -14,37 +14,43 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from noria.workflows.jail.orders import FOLDER, Change, JobOrder, Listed
+from noria.workflows.jail.orders import FOLDER, Change, Listed
 
 TEMPORARY: Final = ("/tmp", "/dev/shm")
 LEFT_MAX: Final = 100
 """The upper paths come first, and a later job that reads any of them fails."""
+LITTER: Final = re.compile(r"^\.|cache|\.lock$|[-_.]noria\b|^(tmp[a-z\d]\w{7}|tmp\.\w{10}|Rtmp\w{6})\b")
+"""Caches, what programs name after the jail's user, and the random names of Python, mktemp and R."""
 
 
 class ScratchSpace:
-    """The temporary folders and the home folder, during the job of an `order`."""
+    """The temporary folders and the home folder, during a job whose project lies in the `mount`.
 
-    def __init__(self, order: JobOrder) -> None:
+    `users_home` is the path of the user's own home folder.
+    """
+
+    def __init__(self, users_home: str, mount: str) -> None:
         self._home = os.path.expanduser("~")
-        self._users_home = order["home"]
-        self._mount = os.readlink(order["mount"])
-        self._caches = re.compile(order["caches"])
-        self._shared_bit = stat.S_IRGRP & ~order["umask"]
+        self._users_home = users_home
+        self._mount = mount
         self._names: dict[str, str] = {}
         """The listed name of each stand-in in the home folder."""
         self._taken: set[str] = set()
         """The paths that do not belong to the scratch space, such as the way to the project."""
         self._laid: set[str] = set()
 
-    def prepare(self) -> None:
-        """Empty the home folder of all but caches, and link it to what the job has of the user's."""
+    def prepare(self, real_home: str) -> None:
+        """Empty the home folder of all but caches, and link it to what the job has of the user's.
+
+        If that is a link itself, the project lies below its target, the `real_home`.
+        """
         # A jail keeps this folder, so a result would otherwise depend on which jobs it has run.
         for path in _paths_in(self._home):
-            if os.path.islink(path) or self._is_left(path):
+            if os.path.islink(path) or _is_left(path):
                 shutil.rmtree(path, ignore_errors=True)
                 with suppress(OSError):
                     os.unlink(path)
-        for path in filter(self._is_shown, _paths_in(self._users_home)):
+        for path in filter(self._is_shown, _paths_in(real_home) + _paths_in(self._users_home)):
             with suppress(FileExistsError):
                 os.symlink(path, os.path.join(self._home, os.path.basename(path)))
         self._taken = {path for folder in TEMPORARY for path in _paths_in(folder)}
@@ -67,7 +73,7 @@ class ScratchSpace:
         return [self._names.get(place, place) for place in places]
 
     def watch(self) -> None:
-        """Note the folders of the stand-ins, which are no news."""
+        """Note the folders that exist before the steps run."""
         self._laid = set(filter(os.path.isdir, self._found(None)))
 
     def left(self) -> list[Change]:
@@ -86,20 +92,12 @@ class ScratchSpace:
         found = []
         folders = [self._home, *TEMPORARY]
         for folder in folders:
-            paths = [path for path in _paths_in(folder) if path not in self._taken and self._is_left(path)]
+            paths = [path for path in _paths_in(folder) if path not in self._taken and _is_left(path)]
             found += [path for path in paths if path not in self._laid]
             folders += [path for path in paths if not os.path.islink(path) and os.path.isdir(path)]
             if count is not None and len(found) >= count:
                 break
         return found[:count]
-
-    def _is_left(self, path: str) -> bool:
-        """Return whether a later job may look for a path. Only `mktemp` and its like make private ones."""
-        try:
-            is_private = os.lstat(path).st_mode & self._shared_bit != self._shared_bit
-        except OSError:
-            return False
-        return path.isprintable() and not is_private and not self._caches.search(os.path.basename(path))
 
     def _is_shown(self, path: str) -> bool:
         """Return whether a path has arrived with the job, or leads to the project."""
@@ -108,6 +106,12 @@ class ScratchSpace:
             return False
         real = os.path.realpath(path)
         return os.path.commonpath([real, self._mount]) in (real, self._mount)
+
+
+def _is_left(path: str) -> bool:
+    """Return whether a later job may look for a path. A pipe or a socket holds no data."""
+    is_data = os.path.isfile(path) or os.path.isdir(path)
+    return is_data and path.isprintable() and not LITTER.search(os.path.basename(path))
 
 
 def _paths_in(folder: str) -> list[str]:

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.native.client.dependencies.installed import installed_in
-from noria.workflows.files.inputs import read_code
+from noria.workflows.files.inputs import CODE_SUFFIXES, normal_name, quoted_in, read_code
 
 IMPORT: Final = re.compile(
     r"""(?:^|;|-c +["'])[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import[ \t]+\(?((?<=\()[\w\s,]*|[\w., \t]*)""",
@@ -23,32 +25,52 @@ IMPORT: Final = re.compile(
 LOOKUP: Final = re.compile(r"""(?:import_module|find_spec|__import__)\(\s*["']([\w.]+)""")
 
 
-def imported_names(sources: Iterable[Path], texts: Iterable[str] = ()) -> set[str]:
+def imported_names(sources: Iterable[Path], texts: Collection[str] = ()) -> set[str]:
     """Return the top-level names that `sources`, shell `texts` or the own modules that they reach import."""
-    inline = {dotted for text in texts for dotted in _imports(text)}
-    names = {dotted.partition(".")[0] for dotted in inline}
-    seen: set[Path] = set()
-    pending = [Path(os.path.abspath(path)) for path in sources]  # noqa: PTH100 - it keeps links
-    pending += [file for dotted in inline for file in own_files(dotted, Path.cwd() / "main")]
-    while pending:
-        path = pending.pop()
-        if path in seen:
-            continue
-        seen.add(path)
-        for dotted in _imports(read_code(path)):
-            names.add(dotted.partition(".")[0])
-            pending += own_files(dotted, path)
+    return names_imported_in([*texts, *reached_code([*sources, *files_imported_in(texts)], lambda _: False)])
+
+
+def names_imported_in(codes: Iterable[str]) -> set[str]:
+    """Return the top-level names that some texts import."""
+    names = {dotted.partition(".")[0] for code in codes for dotted in _imports(code)}
     return set(filter(str.isidentifier, names))
 
 
-def _imports(source: str) -> Iterator[str]:
-    """Yield each imported name in full. A relative one begins with a dot."""
-    yield from LOOKUP.findall(source)
+def files_imported_in(texts: Iterable[str]) -> list[Path]:
+    """Return the own modules that a shell's `texts` import."""
+    return [
+        file for text in texts for dotted in _imports(text) for file in own_files(dotted, Path.cwd() / "a")
+    ]
+
+
+def reached_code(sources: Iterable[Path], is_written: Callable[[str], bool]) -> list[str]:
+    """Return the code of `sources`, and of the own files that these import or, like R's ``source``, quote.
+
+    A file that `is_written` by a rule is not read, or a miner could choose what jobs get.
+    """
+    codes: dict[Path, str] = {}
+    pending = list(sources)
+    while pending:
+        path = Path(os.path.abspath(pending.pop()))  # noqa: PTH100 - it keeps links
+        if path in codes or any(map(is_written, steps_of(normal_name(path)))):
+            continue
+        codes[path] = read_code(path)
+        pending += [file for dotted in _imports(codes[path]) for file in own_files(dotted, path)]
+        # A Snakefile quotes the scripts of all rules, also of local ones.
+        if path.suffix in CODE_SUFFIXES:
+            quoted = [word for word in quoted_in(codes[path]) if word.endswith(CODE_SUFFIXES)]
+            pending += filter(os.path.isfile, [*map(Path, quoted), *map(path.parent.joinpath, quoted)])
+    return list(codes.values())
+
+
+@lru_cache(1024)
+def _imports(source: str) -> frozenset[str]:
+    """Return each imported name in full. A relative one begins with a dot."""
+    names = set(LOOKUP.findall(source))
     for module, members in IMPORT.findall(source):
-        yield module
-        for member in members.split(","):
-            for name in member.split()[:1]:
-                yield f"{module}.{name}" if module else name
+        firsts = (name for member in members.split(",") for name in member.split()[:1])
+        names |= {module, *(f"{module}.{name}" if module else name for name in firsts)}
+    return frozenset(names)
 
 
 def python_path() -> list[Path]:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.files.inputs import CODE_SUFFIXES, normal_name, read_code
-from noria.workflows.software.imports import imported_names, python_path
+from noria.workflows.software.imports import files_imported_in, names_imported_in, python_path, reached_code
 from noria.workflows.software.packages import tracked_code
 from noria.workflows.software.settings import collation, home_settings
 from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
@@ -29,13 +29,24 @@ class JobSession:
 
 
 class UserSession:
-    """The session of a run whose jobs get the `declared` variables, and may run `without` some paths."""
+    """The session of a run whose jobs get the `declared` variables, and may run `without` some paths.
 
-    def __init__(self, workflow: Any, declared: Collection[str], without: Collection[str]) -> None:
+    Code that `is_written` by a rule chooses nothing.
+    """
+
+    def __init__(
+        self,
+        workflow: Any,
+        declared: Collection[str],
+        without: Collection[str],
+        is_written: Callable[[str], bool],
+    ) -> None:
+        self._reached = cache(partial(reached_code, is_written=is_written))
         self._declared = declared
         self._without = without
-        self._included = [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
-        self._snakefiles = list(map(read_code, self._included))
+        included = [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
+        self._snakefiles = list(map(read_code, included))
+        self._imported = names_imported_in(reached_code(included, is_written))
         # Any of the project's code may be imported.
         self._common = sent_variables(self._snakefiles, map(read_code, tracked_code(CODE_SUFFIXES)))
         # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
@@ -46,12 +57,12 @@ class UserSession:
 
     def of_job(self, texts: list[str], files: list[Path], own: Collection[str]) -> JobSession:
         """Return what a job with this code needs beside its `own` variables, or raise `RuleRefused`."""
-        codes = [*texts, *map(read_code, files)]
+        codes = [*texts, *self._reached(frozenset([*files, *files_imported_in(texts)]))]
         variables = self._common | sent_variables((), codes)
         known = {*self._declared, *variables, *own}
         refuse_set(self._snakefiles, known)
         refuse_read(codes, known)
-        names = imported_names([*files, *self._included], texts) if self.python_path else ()
+        names = names_imported_in(codes) | self._imported
         paths = (
             folder / (name + end) for folder in self.python_path for name in names for end in ("", ".py")
         )

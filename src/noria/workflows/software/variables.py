@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterable
+from functools import lru_cache
 from itertools import filterfalse
 from typing import Final
 
@@ -15,8 +16,8 @@ from noria.primitives.internet.credentials import credential_in
 from noria.workflows.errors import RuleRefused
 
 MACHINES_VARIABLES: Final = re.compile(
-    r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|\w*PATH|\w+_HOME|VIRTUAL_ENV|DISPLAY|"
-    r"(CONDA|CUDA|NORIA|XDG|SLURM)_\w+"
+    r"HOME|USER|LOGNAME|HOSTNAME|SHELL|TERM|TZ|(OLD)?PWD|SHLVL|_|VIRTUAL_ENV|DISPLAY|(JAVA|R)_HOME|"
+    r"(|PYTHON|MAN|MODULE|C|((DY)?LD_)?LIBRARY_|PKG_CONFIG_|CMAKE_PREFIX_)PATH|(CONDA|CUDA|NORIA|XDG|SLURM)_\w+"
 )
 """These describe a machine, so each has its own."""
 LIBRARIES: Final = re.compile(
@@ -28,9 +29,9 @@ LIBRARIES: Final = re.compile(
 SECRET: Final = re.compile(r"SECRET|PASS|CREDENTIAL|TOKEN(?!IZER)|KEY|AUTH|PWD|LICEN[CS]E|_PAT\b", re.I)
 READ: Final = re.compile(
     r"""(?:\$(?!ENV\{)\{?|printenv +|(?:environ(?:\.get)?|getenv|ENV|ENVIRON)[\[({]\s*["']?|"""
-    r"""["'](?=[A-Z][A-Z\d_]{2,}["']))([A-Za-z_]\w*)"""
+    r"""["'](?=[A-Z][A-Z\d_]{2,}["'])|\b(?=[A-Z][^()\n]{0,80}\)\)))([A-Za-z_]\w*)"""
 )
-"""A quoted name in capitals counts too, since a helper or a library may look it up."""
+"""A name in capitals also counts in a shell's arithmetic, and in quotes, since a library may look it up."""
 SET: Final = re.compile(
     r"""^[^#\n]*(?:environ\[|environ\.setdefault\()["'](\w+)["'](?:\]\s*\+?=[^=]|,)""", re.MULTILINE
 )
@@ -43,7 +44,12 @@ def sent_variables(snakefiles: Iterable[str], codes: Iterable[str] = ()) -> dict
     read = _named(READ, codes).union(filter(LIBRARIES.match, os.environ))
     # A path means nothing on another machine.
     settings = {name for name in read if "/" not in os.environ[name]}
-    chosen = {name: os.environ[name] for name in sorted(settings | own) if not SECRET.search(name)}
+    values = {name: os.environ[name] for name in settings | own}
+    for name in filter(LIBRARIES.match, read - values.keys()):
+        # The other options of a list, such as JAVA_TOOL_OPTIONS, still apply.
+        if options := [word for word in os.environ[name].split() if word.startswith("-") and "/" not in word]:
+            values[name] = " ".join(options)
+    chosen = {name: values[name] for name in sorted(values) if not SECRET.search(name)}
     return {name: value for name, value in chosen.items() if not credential_in(os.fsencode(value))}
 
 
@@ -60,5 +66,11 @@ def refuse_set(snakefiles: Iterable[str], known: Collection[str]) -> None:
 
 
 def _named(pattern: re.Pattern[str], codes: Iterable[str]) -> set[str]:
-    names = {name for code in codes for name in pattern.findall(code)} & os.environ.keys()
+    names = {name for code in codes for name in _found(pattern, code)} & os.environ.keys()
     return set(filterfalse(MACHINES_VARIABLES.fullmatch, names))
+
+
+@lru_cache(1024)
+def _found(pattern: re.Pattern[str], code: str) -> frozenset[str]:
+    """Return a pattern's names in a text. Most jobs have the same modules."""
+    return frozenset(pattern.findall(code))
