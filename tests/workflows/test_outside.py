@@ -1,6 +1,7 @@
 """A workflow whose data and results lie outside its working folder."""
 
 import shutil
+from textwrap import dedent
 
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake, tree_of
@@ -37,6 +38,35 @@ LINKS = """
         output: directory("links"), directory("reference")
         shell: "mkdir links; ln -s ../fastq/a.fq ../../data/b.csv links; ln -s ../data reference"
 """
+MODULES = """
+    import sys
+    sys.path.insert(0, "../first")
+    sys.path.append("../last")
+    import colorsys, wave
+    workdir: "generated/demo"
+    rule all:
+        input: "block", "script"
+    include: "../common/rules.smk"
+"""
+MODULE_FILES = {
+    "../common/rules.smk": dedent("""
+        import tables
+        rule block:
+            output: "block"
+            run: Path(output[0]).write_text(f"{tables.X} {wave.X} {colorsys.ONE_SIXTH:.1}")
+        rule script:
+            output: "script"
+            script: "scripts/late.py"
+    """),
+    "../common/tables.py": "import xlrd\nX = xlrd.__name__",
+    "../common/scripts/late.py": "import late_lib, twin\n"
+    "open(snakemake.output[0], 'w').write(f'{late_lib.X} {twin.X}')",
+    "../common/scripts/twin.py": "X = 'beside'",
+    "../common/twin.py": "X = 'common'",
+    "../common/late_lib/__init__.py": "X = 3",
+    "../first/wave.py": "X = 'own'",
+    "../last/colorsys.py": "ONE_SIXTH = 6.0",
+}
 FILES = {"../data/a.csv": "a\n", "../data/a.meta": "meta\n", "../data/b.csv": "b\n", "../tables/t": ""}
 
 
@@ -69,3 +99,15 @@ def test_folders_of_links_to_raw_data_travel_both_ways(tmp_path):
         trees.append(tree_of(folder))
         shutil.rmtree(folder)
     assert trees[1] == trees[0]
+
+
+def test_modules_come_from_the_folders_that_snakefiles_have_added(tmp_path):
+    require_jail()
+    results = []
+    for words in ["--cores", "1"], IN_JAIL:
+        folder = project_with(tmp_path, MODULES, MODULE_FILES)
+        done = snakemake(folder, *words)
+        assert done.returncode == 0, done.stdout
+        results.append([(folder / "generated/demo" / name).read_text() for name in ("block", "script")])
+        shutil.rmtree(folder)
+    assert results == [["xlrd own 0.2", "3 common"]] * 2

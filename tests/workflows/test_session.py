@@ -78,6 +78,5 @@ def test_arithmetic_and_lists_of_options_get_their_variables(tmp_path, monkeypat
 
 
 def test_code_that_a_miner_has_written_chooses_no_modules(tmp_path, monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "project"))
     files = {"a.py": "import made", "made.py": "import patients", "patients/table.csv": ""}
-    assert _session_of(tmp_path, monkeypatch, files).modules == {"made.py"}
+    assert _session_of(tmp_path, monkeypatch, files).imports == {"made"}

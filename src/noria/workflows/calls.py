@@ -24,6 +24,7 @@ from noria.workflows.limits import layers_of
 from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
+from noria.workflows.software.imports import added_folders, modules_in
 from noria.workflows.software.reruns import environment_hash
 from noria.workflows.software.session import UserSession
 from noria.workflows.steps import output_name, plan_step
@@ -105,7 +106,11 @@ class CallPlanner:
         )
         # As in Snakemake, a rule's own environment hides PYTHONPATH.
         if not stated:
-            named.add_modules(session.modules)
+            named.add_modules(modules_in(self._session.python_path, session.imports))
+        # Scripts and blocks inherit Snakemake's own search path. Stand-ins show the part within the project.
+        if not all(one.is_shell for one in members):
+            outside = (one for one in added_folders() if not one.is_relative_to(Path.cwd()))
+            named.add_modules(modules_in(outside, session.imports))
         files = self.chooser.choose(job, named, inputs, products, carried)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(

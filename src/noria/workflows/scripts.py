@@ -8,12 +8,12 @@ from __future__ import annotations
 import importlib
 import inspect
 import io
-import os
 import re
 import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
@@ -32,6 +32,7 @@ from noria.native.client.image.origins import namespace
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import cells_of
 from noria.workflows.jail.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
+from noria.workflows.software.imports import added_folders, is_installed, search_path
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,
@@ -47,6 +48,7 @@ LANGUAGES: Final = {
 }
 SEARCH_PATHS: Final = re.compile(r"sys\.path\.extend\(\[.*?\]\);(?=import pickle;)")
 PACKAGE_FOLDERS: Final = f"__import__('os').environ['{SEARCH_VARIABLE}'].split(':')"
+STANDARD_LIBRARY: Final = str(Path(inspect.__file__).parent)
 FORMAT_FIELD: Final = re.compile(r"\{(\w+)")
 NOTEBOOK: Final = """\
 export IPYTHONDIR="$(mktemp -d)"
@@ -62,7 +64,8 @@ import pickle, site, sys
 for folder in {PACKAGE_FOLDERS}:
     site.addsitedir(folder)
 with open(sys.argv[1], "rb") as file:
-    sys.path[:0] = pickle.load(file)
+    early, late = pickle.load(file)
+    sys.path[:] = early + sys.path + late
     function, arguments, variables, (executable, prefix, suffix) = pickle.load(file)
 from snakemake.shell import shell
 shell.executable(executable)
@@ -101,8 +104,10 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     paths = (file.get_path_or_uri(secret_free=True),) if is_local else ()
     preamble = script.get_preamble()
     if isinstance(script, languages.PythonScript | notebook.PythonJupyterNotebook):
-        folders = [*(str(Path(one).absolute().parent) for one in paths), *_own_folders([Path.cwd()])]
-        extension = f"sys.path.extend({PACKAGE_FOLDERS} + {folders!r});"
+        early, late = _own_folders([Path.cwd(), *added_folders()])
+        # As in Snakemake, the script's own folder comes last.
+        late += [str(Path(one).absolute().parent) for one in paths]
+        extension = f"sys.path.extend({early!r} + {PACKAGE_FOLDERS} + {late!r});"
         preamble = SEARCH_PATHS.sub(lambda _: extension, preamble, count=1)
     content = io.BytesIO()
     script.write_script(preamble, content)
@@ -139,7 +144,7 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
     variables = {name: function.__globals__[name] for name in fields & function.__globals__.keys()}
     settings = shell_name(shell.get_executable()), shell._process_prefix, shell._process_suffix
     content = io.BytesIO()
-    roots = [Path.cwd(), Path(function.__globals__["workflow"].basedir)]
+    roots = [Path.cwd(), Path(function.__globals__["workflow"].basedir), *added_folders()]
     cloudpickle.dump(_own_folders(roots), content)
     try:
         _BlockPickler(content).dump((function, dict(arguments), variables, settings))
@@ -204,10 +209,12 @@ def _is_beside(helper: FunctionType, function: FunctionType) -> bool:
     return helper.__globals__ is function.__globals__
 
 
-def _own_folders(roots: Sequence[Path]) -> list[str]:
-    """Return the user's folders on `sys.path`, to which Snakemake adds those of the Snakefiles."""
-    folders = (os.path.abspath(one) for one in sys.path)  # noqa: PTH100 - it keeps links
-    return [one for one in folders if _is_own(one, roots)]
+def _own_folders(roots: Sequence[Path]) -> tuple[list[str], list[str]]:
+    """Return the user's folders on `sys.path`: those before the standard library, and those after it."""
+    path = search_path()
+    early = list(takewhile(lambda one: one != STANDARD_LIBRARY, path))
+    late = path[len(early) :]
+    return [one for one in early if _is_own(one, roots)], [one for one in late if _is_own(one, roots)]
 
 
 def _own_modules(roots: Sequence[Path]) -> list[str]:
@@ -219,4 +226,4 @@ def _own_modules(roots: Sequence[Path]) -> list[str]:
 def _is_own(path: str, roots: Sequence[Path]) -> bool:
     """Return whether a path lies below one of the `roots`, but not in an environment there."""
     is_below = f"{path}/".startswith(tuple(f"{root}/" for root in roots))
-    return is_below and not path.startswith((sys.prefix, sys.base_prefix))
+    return is_below and not is_installed(path)

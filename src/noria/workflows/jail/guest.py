@@ -50,7 +50,8 @@ HANDLER: Final = '() {{ echo "$1: command not found" >&2; echo "$1" >> {path}; r
 """Bash goes on after a missing program in ``<(...)``, ``$(...)`` or a condition, so each one is noted."""
 LACKED: Final = (
     "it starts {names}, which its machine lacks: add that to the rule's conda: file and pass --sdm conda, or "
-    "give all rules an environment with --noria-conda FILE. For a program from pip, use --noria-packages"
+    "give all rules an environment with --noria-conda FILE. For a program from pip, use --noria-packages. If "
+    "the rule asks about your own machine, as `conda env export` does, give it `localrule: True`"
 )
 USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "

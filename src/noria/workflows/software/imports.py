@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import os
 import re
+import site
+import subprocess
+import sys
 from collections.abc import Callable, Collection, Iterable
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +26,8 @@ IMPORT: Final = re.compile(
     re.MULTILINE,
 )
 LOOKUP: Final = re.compile(r"""(?:import_module|find_spec|__import__)\(\s*["']([\w.]+)""")
+PRINT_PATH: Final = r"import os, sys; os.write(1, os.fsencode('\0'.join(sys.path)))"
+START_SECONDS: Final = 60
 
 
 def imported_names(sources: Iterable[Path], texts: Collection[str] = ()) -> set[str]:
@@ -38,9 +43,8 @@ def names_imported_in(codes: Iterable[str]) -> set[str]:
 
 def files_imported_in(texts: Iterable[str]) -> list[Path]:
     """Return the own modules that a shell's `texts` import."""
-    return [
-        file for text in texts for dotted in _imports(text) for file in own_files(dotted, Path.cwd() / "a")
-    ]
+    main = Path.cwd() / "main"
+    return [file for text in texts for dotted in _imports(text) for file in own_files(dotted, main)]
 
 
 def reached_code(sources: Iterable[Path], is_written: Callable[[str], bool]) -> list[str]:
@@ -75,18 +79,51 @@ def _imports(source: str) -> frozenset[str]:
 
 def python_path() -> list[Path]:
     """Return the folders of the user's loose modules in ``PYTHONPATH``."""
-    entries = filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
-    folders = (os.path.abspath(entry) for entry in entries)  # noqa: PTH100 - it keeps links
+    return _loose(os.environ.get("PYTHONPATH", "").split(os.pathsep))
+
+
+def search_path() -> list[str]:
+    """Return `sys.path` with absolute names. A relative one keeps the meaning of its first use."""
+    folders = (getattr(sys.path_importer_cache.get(one), "path", one) for one in map(str, sys.path))
+    return list(map(os.path.abspath, folders))
+
+
+def added_folders() -> list[Path]:
+    """Return the folders of loose modules that the Snakefiles have put on `sys.path`, such as their own."""
+    return _loose(one for one in search_path() if one not in _first_path() and not is_installed(one))
+
+
+@cache
+def _first_path() -> list[str]:
+    """Return the path of a new interpreter, which includes the folders of editable packages."""
+    command = [sys.executable, "-P", "-c", PRINT_PATH]
+    return os.fsdecode(subprocess.check_output(command, timeout=START_SECONDS)).split("\0")
+
+
+def is_installed(path: str) -> bool:
+    """Return whether a path belongs to this Python's installation, or to one of its packages."""
+    tops = sys.prefix, sys.base_prefix, site.getusersitepackages()
+    return any(map(Path(path).is_relative_to, tops))
+
+
+def _loose(entries: Iterable[str]) -> list[Path]:
+    folders = (os.path.abspath(entry) for entry in entries if entry)  # noqa: PTH100 - it keeps links
     # Installed packages travel in another way.
     loose = (one for one in folders if not installed_in(one) or Path(one).is_relative_to(Path.cwd()))
     return [Path(one) for one in loose if not TAKEN.match(one) and not TAKEN_IN_JAIL.match(one)]
+
+
+def modules_in(folders: Iterable[Path], names: Collection[str]) -> set[str]:
+    """Return the files and packages that some folders have of these top-level `names`."""
+    paths = (folder / (name + end) for folder in folders for name in names for end in ("", ".py"))
+    return {normal_name(path) for path in paths if path.exists() and path.name != "noria"}
 
 
 def own_files(dotted: str, importer: Path) -> list[Path]:
     """Return the files that an import may run. Scripts often add any folder above them to `sys.path`."""
     project = Path.cwd()
     folders = {project, importer.parent, *(one for one in importer.parents if one.is_relative_to(project))}
-    folders.update(python_path())
+    folders.update(python_path(), added_folders())
     parts = list(filter(None, dotted.split(".")))
     stems = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
     names = [stem + ending for stem in stems for ending in (".py", "/__init__.py")]

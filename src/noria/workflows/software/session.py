@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
-from noria.workflows.files.inputs import CODE_SUFFIXES, normal_name, read_code
+from noria.workflows.files.inputs import CODE_SUFFIXES, read_code
 from noria.workflows.software.imports import files_imported_in, names_imported_in, python_path, reached_code
 from noria.workflows.software.packages import tracked_code
 from noria.workflows.software.settings import collation, home_settings
@@ -21,11 +21,11 @@ from noria.workflows.software.variables import refuse_read, refuse_set, sent_var
 
 @dataclass(frozen=True, slots=True)
 class JobSession:
-    """The `variables` and `settings` of a job's order, and its `modules` from ``PYTHONPATH``."""
+    """The `variables` and `settings` of a job's order, and the top-level names that it `imports`."""
 
     variables: dict[str, str]
     settings: dict[str, int]
-    modules: set[str]
+    imports: set[str]
 
 
 class UserSession:
@@ -63,12 +63,8 @@ class UserSession:
         refuse_set(self._snakefiles, known)
         refuse_read(codes, known)
         names = names_imported_in(codes) | self._imported
-        paths = (
-            folder / (name + end) for folder in self.python_path for name in names for end in ("", ".py")
-        )
-        modules = {normal_name(path) for path in paths if path.exists() and path.name != "noria"}
         unsent = {name: value for name, value in variables.items() if name not in self._declared}
-        return JobSession(unsent, home_settings(self._without, codes), modules)
+        return JobSession(unsent, home_settings(self._without, codes), names)
 
 
 @cache
