@@ -8,9 +8,12 @@ from types import ModuleType
 
 import pytest
 import snakemake.api as _  # noqa: F401 - Snakemake allows its imports only in this order
+from snakemake.sourcecache import GithubFile
 
 from noria.workflows.scripts import _BlockPickler
 from noria.workflows.software.imports import imported_names
+from noria.workflows.software.search_path import block_path, modules_in, script_path
+from tests.workflows.running import project_with
 
 
 @pytest.mark.parametrize(
@@ -45,3 +48,22 @@ def test_a_run_block_may_use_a_module_of_another_class(monkeypatch):
     content = io.BytesIO()
     _BlockPickler(content).dump(module)
     assert pickle.loads(content.getvalue()) is module
+
+
+def test_the_token_of_a_snakefile_from_github_stays_here(monkeypatch):
+    monkeypatch.setenv("GITHUB_TOKEN", "private-word")
+    folder = GithubFile("lab/study", path="workflow", tag="v1")
+    url = folder.get_path_or_uri(secret_free=False)
+    assert "private-word" in url
+    monkeypatch.setattr(sys, "path", [url, *sys.path])
+    content = io.BytesIO()
+    _BlockPickler(content).dump([folder, script_path(), block_path()])
+    assert b"private-word" not in content.getvalue()
+    assert str(pickle.loads(content.getvalue())[0]) == str(folder)
+
+
+def test_only_what_python_would_import_counts_as_a_module(tmp_path, monkeypatch):
+    names = "csv/a.csv", "rich/a.csv", "launcher", "json/__init__.py", "spread/a.py", "fast.abi3.so"
+    monkeypatch.chdir(project_with(tmp_path, "", dict.fromkeys(names, "")))
+    imports = {"csv", "rich", "launcher", "json", "spread", "fast"}
+    assert modules_in([Path.cwd()], imports) == {"json", "spread", "fast.abi3.so"}

@@ -59,11 +59,20 @@ MODULE_FILES = {
             script: "scripts/late.py"
     """),
     "../common/tables.py": "import xlrd\nX = xlrd.__name__",
-    "../common/scripts/late.py": "import late_lib, twin\n"
-    "open(snakemake.output[0], 'w').write(f'{late_lib.X} {twin.X}')",
+    "../common/scripts/late.py": dedent("""
+        import csv, late_lib, only, twin, spread.part
+        modules = late_lib, twin, spread.part, only, __import__("meth" + "od")
+        open(snakemake.output[0], "w").write(" ".join(str(one.X) for one in modules))
+    """),
     "../common/scripts/twin.py": "X = 'beside'",
     "../common/twin.py": "X = 'common'",
     "../common/late_lib/__init__.py": "X = 3",
+    "../common/spread/part.py": "X = 4",
+    "../common/method.py": "X = 'computed'",
+    "../common/scripts/method.py": "X = 'default'",
+    "../common/csv/patients.csv": "private",
+    "../first/only.py": "X = 'lost with the change of folder'",
+    "../common/scripts/only.py": "X = 5",
     "../first/wave.py": "X = 'own'",
     "../last/colorsys.py": "ONE_SIXTH = 6.0",
 }
@@ -110,4 +119,5 @@ def test_modules_come_from_the_folders_that_snakefiles_have_added(tmp_path):
         assert done.returncode == 0, done.stdout
         results.append([(folder / "generated/demo" / name).read_text() for name in ("block", "script")])
         shutil.rmtree(folder)
-    assert results == [["xlrd own 0.2", "3 common"]] * 2
+    assert results == [["xlrd own 0.2", "3 common 4 5 computed"]] * 2
+    assert "common/csv" not in done.stdout

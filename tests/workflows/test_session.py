@@ -44,7 +44,7 @@ def test_variables_and_loose_modules_travel_but_settings_and_own_programs_are_na
     assert (folder / "inherits").exists(), done.stdout
     assert (folder / "inherits").read_text() == "3 7\ninline\n"
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
-    assert f"own_program gets the miner's rev, and not your {tmp_path}/bin/rev" in done.stdout
+    assert f"has started rev, that was the miner's, and not your {tmp_path}/bin/rev" in done.stdout
     assert "SandboxWarning" not in done.stdout
     assert "runs again" not in done.stdout
 
@@ -68,6 +68,12 @@ def test_a_path_in_a_variable_is_refused_in_helpers_too(tmp_path, monkeypatch, f
     monkeypatch.setenv("MODEL_PATH", "/models/large")
     with pytest.raises(RuleRefused, match="--envvars MODEL_PATH"):
         _session_of(tmp_path, monkeypatch, files)
+
+
+def test_a_script_that_only_a_comment_names_needs_no_variable(tmp_path, monkeypatch):
+    monkeypatch.setenv("GH_TOKEN", "x")
+    files = {"a.py": "# 'upload.sh' publishes this", "upload.sh": "echo $GH_TOKEN"}
+    assert "GH_TOKEN" not in _session_of(tmp_path, monkeypatch, files).variables
 
 
 def test_arithmetic_and_lists_of_options_get_their_variables(tmp_path, monkeypatch):

@@ -1,6 +1,7 @@
 """Rules without a conda file get the software that they have on the user's machine, or the remedy."""
 
 import ast
+import hashlib
 import json
 import os
 import re
@@ -65,7 +66,7 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
     (prefix / "bin").mkdir(parents=True)
     for name in ("tool", "python"):
         (prefix / "bin" / name).touch(0o755)
-    variables = {"CONDA_PREFIX": str(prefix), "PATH": f"{prefix}/bin:{os.environ['PATH']}"}
+    variables = {"PATH": f"{prefix}/bin:{os.environ['PATH']}"}
     with Channel(tmp_path) as channel:
         _environment_with_tool(prefix, channel)
         words = ["made", "module", "plain", *IN_JAIL]
@@ -76,11 +77,34 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
     assert done.stdout.count(f"with the packages of {prefix}") == 1
 
 
-def _environment_with_tool(prefix: Path, channel: Channel) -> None:
+def _environment_with_tool(prefix: Path, channel: Channel, **more) -> None:
     (prefix / "conda-meta").mkdir(parents=True)
     path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
     channel.add("tool", "2.0")
-    (prefix / "conda-meta/tool.json").write_text(json.dumps({"url": channel.url + path, "sha256": sha256}))
+    record = {"url": channel.url + path, "sha256": sha256} | more
+    (prefix / "conda-meta/tool.json").write_text(json.dumps(record))
+
+
+def test_jobs_get_the_r_packages_that_conda_has_not_installed(tmp_path):
+    require_jail()
+    own = "../env/lib/R/library"
+    files = {
+        "../env/bin/Rscript": f"#!/bin/sh\necho {tmp_path}/personal; echo {tmp_path}/env/lib/R/library",
+        "../personal/hidden/DESCRIPTION": "personal\n",
+        f"{own}/hidden/DESCRIPTION": "conda",
+        f"{own}/kept/DESCRIPTION": "conda",
+        f"{own}/updated/DESCRIPTION": "updated\n",
+        f"{own}/updated/R/code": "code\n",
+    }
+    rule = 'rule a:\n    output: "a"\n    shell: "(cd $R_LIBS_SITE; ls; cat */DESCRIPTION */R/*) > a"'
+    folder = project_with(tmp_path, rule, files)
+    (tmp_path / "env/bin/Rscript").chmod(0o755)
+    paths = [{"sha256_in_prefix": hashlib.sha256(b"conda").hexdigest()}]
+    with Channel(tmp_path) as channel:
+        _environment_with_tool(tmp_path / "env", channel, paths_data={"paths": paths})
+        done = snakemake(folder, *IN_JAIL, "--noria-conda", "../env", NORIA_CONDA_CHANNELS=channel.option)
+    assert "no index gives miners your hidden, updated," in done.stdout, done.stdout
+    assert (folder / "a").read_text().split() == ["hidden", "updated", "personal", "updated", "code"]
 
 
 def test_all_rules_get_the_environment_from_which_snakemake_runs_or_a_warning(tmp_path):

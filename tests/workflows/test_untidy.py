@@ -186,6 +186,14 @@ def test_a_miner_can_add_only_data_and_only_where_the_workflow_points(tmp_path):
     assert after == before | {"own/results/a.csv": after["own/results/a.csv"]}
 
 
+def test_an_outside_product_is_known_in_either_spelling():
+    far = str(Path.cwd().parent / "far.py")
+    files = _files(UndeclaredFiles(), Job(input=[], output=["../made.py", far], is_local=False))
+    assert files.is_written(str(Path.cwd().parent / "made.py"))
+    assert files.is_written("../far.py")
+    assert not files.is_written("../own.py")
+
+
 def test_a_miner_removes_only_the_folders_that_it_has_made():
     Path("../empty").mkdir()
     undeclared = UndeclaredFiles()

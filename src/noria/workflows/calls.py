@@ -24,8 +24,8 @@ from noria.workflows.limits import layers_of
 from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
-from noria.workflows.software.imports import added_folders, modules_in
 from noria.workflows.software.reruns import environment_hash
+from noria.workflows.software.search_path import added_modules, modules_in
 from noria.workflows.software.session import UserSession
 from noria.workflows.steps import output_name, plan_step
 
@@ -104,13 +104,12 @@ class CallPlanner:
         session = self._session.of_job(
             [each.code for each in planned.values()], [*map(Path, named.code)], given
         )
-        # As in Snakemake, a rule's own environment hides PYTHONPATH.
-        if not stated:
+        is_python = any(each.is_python for each in planned.values())
+        # As in Snakemake, a rule's own environment hides PYTHONPATH from commands.
+        if is_python or not stated:
             named.add_modules(modules_in(self._session.python_path, session.imports))
-        # Scripts and blocks inherit Snakemake's own search path. Stand-ins show the part within the project.
-        if not all(one.is_shell for one in members):
-            outside = (one for one in added_folders() if not one.is_relative_to(Path.cwd()))
-            named.add_modules(modules_in(outside, session.imports))
+        if is_python:
+            named.files |= added_modules(session.code)
         files = self.chooser.choose(job, named, inputs, products, carried)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(

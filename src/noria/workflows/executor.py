@@ -69,7 +69,8 @@ SOURCES: Final = "every job gets the project's small source files: {names}"
 CARRIED: Final = "no index gives miners your {names}, so jobs get the files of your installation"
 VARIABLES: Final = "jobs get these of your variables: {names}"
 OWN_BUILD: Final = (
-    "{rule} gets the miner's {name}, and not your {path}. To use yours, give that path in the rule's command"
+    "if {rule} has started {name}, that was the miner's, and not your {path}. To use yours, give its conda "
+    "environment to --noria-conda, or else that path in the rule's command"
 )
 ACTIVATED: Final = (
     "a machine lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
@@ -305,6 +306,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             record_common(member)
             if member.benchmark:
                 write_benchmark(member, measures)
+        self._warn_of_own_builds(job.name, call)
 
     def _take_side_files(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
         """Return the undeclared files that a job has added to the project. May raise `RuleRefused`."""
@@ -323,7 +325,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         return files.returned
 
     def _announce(self, job: Any, call: JobCall) -> None:
-        """Name, once, all that leaves this machine without being declared, and the programs that stay."""
+        """Name, once, all that leaves this machine without being declared."""
         if names := ", ".join(map(repr, sorted(call.files.guessed - self._guessed))):
             self._guessed |= call.files.guessed
             self.logger.warning(f"noria: {GUESSED.format(rule=job.name, names=names)}")
@@ -331,9 +333,13 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self.logger.warning(f"noria: {VARIABLES.format(names=names)}")
         for one in call.carried:
             self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
-        commands = (one.shellcmd or "" for one in members_of(job) if not call.order["has_conda"])
-        for path in filter(None, (own_build_of(word) for text in commands for word in words_of(text))):
-            self._warn_once(path, OWN_BUILD.format(rule=job.name, path=path, name=Path(path).name))
+
+    def _warn_of_own_builds(self, rule: str, call: JobCall) -> None:
+        """Name the user's programs in a job that has succeeded without them, and so has found others."""
+        steps = (step for layer in call.order["layers"] for step in layer if not call.order["has_conda"])
+        words = {word for step in steps for text in step["commands"] for word in words_of(text)}
+        for path in sorted(filter(None, map(own_build_of, words))):
+            self._warn_once(path, OWN_BUILD.format(rule=rule, path=path, name=Path(path).name))
 
     def _warn_of(self, rule: str, paths: dict[str, list[str]]) -> None:
         """Give each warning that has paths, once for a rule."""

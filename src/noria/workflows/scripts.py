@@ -23,7 +23,7 @@ from cloudpickle.cloudpickle import _dynamic_class_reduce
 from snakemake import notebook
 from snakemake import script as languages
 from snakemake.shell import shell
-from snakemake.sourcecache import SourceCache
+from snakemake.sourcecache import HostingProviderFile, SourceCache
 from snakemake.utils import available_cpu_count
 from snakemake.utils import format as format_like_snakemake
 from snakemake.workflow import Workflow
@@ -32,7 +32,13 @@ from noria.native.client.image.origins import namespace
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import cells_of
 from noria.workflows.jail.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
-from noria.workflows.software.imports import added_folders, is_installed, search_path
+from noria.workflows.software.search_path import (
+    added_folders,
+    block_path,
+    is_installed,
+    python_path,
+    script_path,
+)
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,
@@ -87,6 +93,7 @@ class RuleCommand:
     source: str = ""
     shell_text: str = ""
     paths: tuple[str, ...] = ()
+    is_python: bool = False
 
 
 def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleCommand:
@@ -103,8 +110,9 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     script = LANGUAGES[language](**{name: known[name] for name in names})
     paths = (file.get_path_or_uri(secret_free=True),) if is_local else ()
     preamble = script.get_preamble()
-    if isinstance(script, languages.PythonScript | notebook.PythonJupyterNotebook):
-        early, late = _own_folders([Path.cwd(), *added_folders()])
+    is_python = isinstance(script, languages.PythonScript | notebook.PythonJupyterNotebook)
+    if is_python:
+        early, late = _own_folders(script_path(), [Path.cwd(), *added_folders(), *python_path()])
         # As in Snakemake, the script's own folder comes last.
         late += [str(Path(one).absolute().parent) for one in paths]
         extension = f"sys.path.extend({early!r} + {PACKAGE_FOLDERS} + {late!r});"
@@ -114,7 +122,8 @@ def script_command(stem: str, path: Any, given: Mapping[str, Any]) -> RuleComman
     name = f"{stem}.{file.get_filename()}"
     text = _start_of(script, language, name)
     source = cells_of(source) if isinstance(script, notebook.JupyterNotebook) else source
-    return RuleCommand(text, {name: content.getvalue()}, source, source * (language == "bash"), paths)
+    shell_text = source * (language == "bash")
+    return RuleCommand(text, {name: content.getvalue()}, source, shell_text, paths, is_python)
 
 
 def _start_of(script: Any, language: str, name: str) -> str:
@@ -144,8 +153,11 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
     variables = {name: function.__globals__[name] for name in fields & function.__globals__.keys()}
     settings = shell_name(shell.get_executable()), shell._process_prefix, shell._process_suffix
     content = io.BytesIO()
-    roots = [Path.cwd(), Path(function.__globals__["workflow"].basedir), *added_folders()]
-    cloudpickle.dump(_own_folders(roots), content)
+    workflow = function.__globals__["workflow"]
+    roots = [Path.cwd(), Path(workflow.basedir), *added_folders()]
+    early, late = _own_folders(block_path(), [*roots, *python_path()])
+    # Snakemake runs a block in a new `python -m`, which it starts in the user's first folder.
+    cloudpickle.dump(([*early, str(workflow.workdir_init)], late), content)
     try:
         _BlockPickler(content).dump((function, dict(arguments), variables, settings))
     except Exception as error:
@@ -156,7 +168,8 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
     scripts = {f"{stem}.py": RUNNER.encode(), f"{stem}.pickle": content.getvalue()}
     text = f'"${JAIL_PYTHON_VARIABLE}" {shlex.join(scripts)}'
     values = [value for value in variables.values() if isinstance(value, str)]
-    return RuleCommand(text, scripts, "", "\n".join(texts + values), tuple(_own_modules(roots)))
+    shell_text = "\n".join(texts + values)
+    return RuleCommand(text, scripts, "", shell_text, tuple(_own_modules(roots)), is_python=True)
 
 
 def shell_name(path: str | None) -> str:
@@ -172,8 +185,13 @@ class _BlockPickler(cloudpickle.Pickler):  # type: ignore[misc]
         if isinstance(value, ModuleType) and sys.modules.get(value.__name__) is value:
             return importlib.import_module, (value.__name__,)
         if isinstance(value, Workflow):
-            facts = {name: getattr(value, name) for name in ("basedir", "config", "main_snakefile")}
+            # Its own properties give a URL with the user's token.
+            main = next(value.included).get_path_or_uri(secret_free=True)
+            facts = {"basedir": main.rpartition("/")[0], "config": value.config, "main_snakefile": main}
             return SimpleNamespace, (), facts | {"cores": value._cores or available_cpu_count()}
+        # Such a file, which is the `basedir` of a rule from GitHub, holds the user's token.
+        if isinstance(value, HostingProviderFile):
+            return object.__new__, (type(value),), vars(value) | {"token": ""}
         if type(value).__module__ in ("snakemake.rules", "snakemake.checkpoints", "snakemake.jobs"):
             raise TypeError("rules or checkpoints")
         # Snakemake runs a Snakefile in the namespace of its own module, where a jail would find nothing.
@@ -209,9 +227,8 @@ def _is_beside(helper: FunctionType, function: FunctionType) -> bool:
     return helper.__globals__ is function.__globals__
 
 
-def _own_folders(roots: Sequence[Path]) -> tuple[list[str], list[str]]:
-    """Return the user's folders on `sys.path`: those before the standard library, and those after it."""
-    path = search_path()
+def _own_folders(path: list[str], roots: Sequence[Path]) -> tuple[list[str], list[str]]:
+    """Return the user's folders on a search `path`: those before the standard library, and those after it."""
     early = list(takewhile(lambda one: one != STANDARD_LIBRARY, path))
     late = path[len(early) :]
     return [one for one in early if _is_own(one, roots)], [one for one in late if _is_own(one, roots)]

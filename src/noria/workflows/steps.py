@@ -41,13 +41,17 @@ LOCAL: Final = "make the rule local with `localrule: True`"
 
 @dataclass(frozen=True, slots=True)
 class PlannedStep:
-    """A rule's step, with its `code`, the `words` that may name files, its `sources` and `cached` files."""
+    """A rule's step, with its `code`, the `words` that may name files, its `sources` and `cached` files.
+
+    If it `is_python`, it inherits Snakemake's search path.
+    """
 
     step: RuleStep
     code: str
     words: set[str]
     sources: list[str]
     cached: list[str]
+    is_python: bool
 
 
 def plan_step(job: Any) -> PlannedStep:
@@ -89,7 +93,8 @@ def plan_step(job: Any) -> PlannedStep:
     shell_text = "\n".join([shell._process_prefix or "", first.shell_text])
     code = f"{shell_text}\n{first.source}"
     words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
-    return PlannedStep(step, code, words, list(first.paths), list(map(normal_name, cached.values())))
+    cached_names = list(map(normal_name, cached.values()))
+    return PlannedStep(step, code, words, list(first.paths), cached_names, first.is_python)
 
 
 def output_name(file: Any) -> str:

@@ -74,7 +74,10 @@ class WorkflowFiles:
 
     def is_written(self, name: str) -> bool:
         """Return whether any rule can write a path, even if this run does not ask for it."""
-        return name in self._makers or any(rule.is_producer(name) for rule in self._dag.workflow.rules)
+        # A rule may spell an outside path in either way.
+        names = {name} if is_inside(name) or not name else {name, os.path.relpath(name), key_of(name)}
+        rules = self._dag.workflow.rules
+        return any(one in self._makers or any(rule.is_producer(one) for rule in rules) for one in names)
 
     def is_made_folder(self, name: str) -> bool:
         """Return whether a path is a job's product and a folder."""

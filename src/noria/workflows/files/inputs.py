@@ -145,7 +145,7 @@ def named_paths(
     named.files |= code
     for name in named.code:
         folder = Path(name).parent
-        named.files.update(_code_in(folder.absolute()))
+        named.files.update(code_in(folder.absolute()))
         quoted = quoted_in(read_code(Path(name)))
         named.words |= names_in(quoted)
         for word in quoted:
@@ -237,7 +237,7 @@ def _matches(word: str) -> list[str]:
 
 
 @lru_cache(256)
-def _code_in(folder: Path) -> tuple[str, ...]:
+def code_in(folder: Path) -> tuple[str, ...]:
     """Return the source files in a script's folder, and in the packages there."""
     return tuple(map(normal_name, islice(_walk_code(folder), MATCHES_MAX)))
 

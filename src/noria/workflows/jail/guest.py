@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.jail.links import ProjectLinks
-from noria.workflows.jail.orders import JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.orders import R_LIBRARY, JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
@@ -277,6 +277,8 @@ def _variables(order: JobOrder) -> dict[str, str]:
         variables["PYTHONUSERBASE"] = os.path.abspath(base)
         variables.pop("PYTHONNOUSERSITE", None)
         _prepend(variables, "PATH", f"{base}/bin")
+        # R searches this after the libraries that a rule sets, and before the environment's.
+        _prepend(variables, "R_LIBS_SITE", f"{base}/{R_LIBRARY}")
     variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
     variables[PYTHON_VARIABLE] = sys.executable
     variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))

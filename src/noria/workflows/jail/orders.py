@@ -13,6 +13,9 @@ UNLISTED = -2
 REMOVED = -3
 """The size in a report of a path that a job has removed. No listing has it."""
 
+R_LIBRARY = "lib/R/library"
+"""The place of R's packages in the `user_base` of an order."""
+
 Change: TypeAlias = tuple[str, int, int, str]
 """An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
 Measure: TypeAlias = tuple[float, float, int]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import shutil
 import subprocess
 import sys
@@ -24,10 +23,20 @@ from noria.work.distributions import normalised
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.listing import STATE
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack, packages_in
+from noria.workflows.software.r_packages import added_r_packages, r_libraries
 
 RECORDS: Final = "conda-meta"
 CONDA_SECONDS: Final = 60
 USE_FILE: Final = "name a .yaml file in the rule"
+
+
+class _File(msgspec.Struct, frozen=True):
+    sha256: str | None = None
+    sha256_in_prefix: str | None = None
+
+
+class _Files(msgspec.Struct, frozen=True):
+    paths: tuple[_File, ...] = ()
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -35,6 +44,7 @@ class _Record(msgspec.Struct, frozen=True):
     sha256: str | None = None
     md5: str | None = None
     files: tuple[str, ...] = ()
+    paths_data: _Files = _Files()
 
 
 class _Info(msgspec.Struct, frozen=True):
@@ -58,19 +68,24 @@ class JobEnvironment:
         if self.prefix is None:
             return None
         # A local rule may install a package anew during the run.
-        times = tuple(site.stat().st_mtime_ns for site in _sites(self.prefix))
+        times = tuple(one.stat().st_mtime_ns for one in (*_sites(self.prefix), *r_libraries(self.prefix)))
         return _carried(self.file, self.prefix, times, is_local=is_local)
 
 
 @cache
 def _carried(file: Path, prefix: Path, _times: tuple[int, ...], *, is_local: bool) -> CarriedPackages | None:
-    if not (added := _added(prefix, _records(prefix))):
+    records = _records(prefix)
+    files = (one for record in records.values() for one in record.paths_data.paths)
+    digests = {digest for one in files for digest in (one.sha256, one.sha256_in_prefix) if digest}
+    r_packages = added_r_packages(r_libraries(prefix), digests)
+    added = _added(prefix, records)
+    if not added and not r_packages:
         return None
     locks = CondaLocks(is_local=is_local)
     lines = (line for line in locks.environment(source_of(file)).lock if line.startswith(WHEELS))
     wheels = {_release(line.removeprefix(WHEELS)) for line in lines}
     lacking = [one for one in added if one.is_direct or _release(one.metadata.stem) not in wheels]
-    return pack(lacking, locks.subdir, is_user_base=True)
+    return pack(lacking, locks.subdir, r_packages, is_user_base=True)
 
 
 def _release(stem: str) -> tuple[str, ...]:
@@ -103,12 +118,14 @@ def named_prefix(name: str) -> Path:
 
 
 def activated_with(programs: Iterable[str]) -> Path | None:
-    """Return the activated environment's folder if this machine starts one of the `programs` from there."""
-    prefix = os.environ.get("CONDA_PREFIX")
-    if not is_linux() or not prefix or not Path(prefix, RECORDS).is_dir():
-        return None
-    folders = {Path(found).parent for found in map(shutil.which, programs) if found}
-    return Path(prefix) if Path(prefix, "bin") in folders else None
+    """Return the folder of the environment from which this machine starts one of the `programs`, if any.
+
+    ``PATH`` decides, since scripts often put an environment there instead of activating it.
+    """
+    # A miner may choose the names, and a path could lead it to any environment.
+    found = filter(None, (shutil.which(name) for name in programs if "/" not in name and name.isprintable()))
+    prefixes = (Path(path).absolute().parent.parent for path in found)
+    return next((prefix for prefix in prefixes if is_linux() and (prefix / RECORDS).is_dir()), None)
 
 
 def pin_file_of(prefix: Path) -> Path:

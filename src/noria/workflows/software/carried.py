@@ -2,6 +2,7 @@
 
 Their files are copied into a folder with the layout of Python's user base, which is named after its content.
 An editable package has only pointers there. Its sources travel from their own place, which a jail mirrors.
+R's packages lie in a library beside them.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from noria.work.files.manifest import FILES_MAX
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import quoted_in, read_code
 from noria.workflows.files.listing import STATE
+from noria.workflows.jail.orders import R_LIBRARY
 
 CARRIED_FILES_MAX: Final = FILES_MAX // 2
 CARRIED_BYTES_MAX: Final = 2 << 30
@@ -163,45 +165,51 @@ def files_below(paths: Sequence[Path]) -> Iterator[Path]:
             yield from (Path(folder, name) for name in names if not name.startswith("."))
 
 
-def pack(packages: Sequence[LocalPackage], subdir: str, *, is_user_base: bool) -> CarriedPackages | None:
+def pack(
+    packages: Sequence[LocalPackage], subdir: str, r_packages: Sequence[Path] = (), *, is_user_base: bool
+) -> CarriedPackages | None:
     """Copy packages for the platform `subdir`, or raise `RuleRefused`. Return None if there are none.
 
     Unless the folder `is_user_base`, it is for ``PYTHONPATH``, and has its packages in ``site-packages``.
     """
-    if not packages:
+    if not packages and not r_packages:
         return None
     contents: dict[Path, Path | bytes] = (
         {} if is_user_base else {Path("site-packages/sitecustomize.py"): STARTUP}
     )
     sources: list[Path] = []
-    count = size = 0
+    sizes: list[int] = []
     try:
         for package in packages:
             own = package.sources()
-            files = [*package.files(), *filter(Path.is_file, files_below(own))]
-            count += len(files)
-            size += sum(file.stat().st_size for file in files)
-            _check(package, files, subdir, fits=count <= CARRIED_FILES_MAX and size <= CARRIED_BYTES_MAX)
+            _admit(package.name, [*package.files(), *filter(Path.is_file, files_below(own))], subdir, sizes)
             site = Path("lib", package.site.parent.name) if is_user_base else Path()
             contents |= _contents(package, site / "site-packages")
             sources += own
+        for top in r_packages:
+            files = list(filter(Path.is_file, files_below([top])))
+            _admit(str(top), files, subdir, sizes)
+            contents |= {Path(R_LIBRARY, file.relative_to(top.parent)): file for file in files}
         folder = _store(contents)
     except OSError as error:
         raise RuleRefused(f"its packages cannot be copied ({error}): repair that, and run again") from error
-    return CarriedPackages(tuple(one.name for one in packages), folder, tuple(sources))
+    names = [one.name for one in packages] + [one.name for one in r_packages]
+    return CarriedPackages(tuple(names), folder, tuple(sources))
 
 
-def _check(package: LocalPackage, files: list[Path], subdir: str, *, fits: bool) -> None:
+def _admit(name: str, files: list[Path], subdir: str, sizes: list[int]) -> None:
+    """Add a package's files to the `sizes` of all carried ones, or raise `RuleRefused`."""
+    sizes += [file.stat().st_size for file in files]
     is_alike = is_linux() and SUBDIRS.get(platform.machine()) == subdir
     if not files:
         reason = "its installer has not recorded its files"
     elif not is_alike and any(file.name.endswith(COMPILED) for file in files):
         reason = f"your copy is not compiled for {subdir}"
-    elif not fits:
+    elif len(sizes) > CARRIED_FILES_MAX or sum(sizes) > CARRIED_BYTES_MAX:
         reason = f"such packages may have only {CARRIED_FILES_MAX:,} files and {CARRIED_BYTES_MAX >> 30} GiB"
     else:
         return
-    raise RuleRefused(f"no index gives miners {package.name}, and {reason}: {REMEDY}")
+    raise RuleRefused(f"no index gives miners {name}, and {reason}: {REMEDY}")
 
 
 def _contents(package: LocalPackage, site: Path) -> dict[Path, Path | bytes]:

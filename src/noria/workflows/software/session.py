@@ -13,19 +13,21 @@ from typing import Any
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.files.inputs import CODE_SUFFIXES, read_code
-from noria.workflows.software.imports import files_imported_in, names_imported_in, python_path, reached_code
+from noria.workflows.software.imports import files_imported_in, names_imported_in, reached_code
 from noria.workflows.software.packages import tracked_code
+from noria.workflows.software.search_path import python_path
 from noria.workflows.software.settings import collation, home_settings
 from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
 
 
 @dataclass(frozen=True, slots=True)
 class JobSession:
-    """The `variables` and `settings` of a job's order, and the top-level names that it `imports`."""
+    """The `variables` and `settings` of a job's order, its top-level `imports`, and its files of `code`."""
 
     variables: dict[str, str]
     settings: dict[str, int]
     imports: set[str]
+    code: list[Path]
 
 
 class UserSession:
@@ -46,7 +48,7 @@ class UserSession:
         self._without = without
         included = [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
         self._snakefiles = list(map(read_code, included))
-        self._imported = names_imported_in(reached_code(included, is_written))
+        self._imported = names_imported_in(reached_code(included, is_written).values())
         # Any of the project's code may be imported.
         self._common = sent_variables(self._snakefiles, map(read_code, tracked_code(CODE_SUFFIXES)))
         # No call only reads it. The strictest mask is safe for what other threads create meanwhile.
@@ -57,23 +59,23 @@ class UserSession:
 
     def of_job(self, texts: list[str], files: list[Path], own: Collection[str]) -> JobSession:
         """Return what a job with this code needs beside its `own` variables, or raise `RuleRefused`."""
-        codes = [*texts, *self._reached(frozenset([*files, *files_imported_in(texts)]))]
+        reached = self._reached(frozenset([*files, *files_imported_in(texts)]))
+        codes = [*texts, *reached.values()]
         variables = self._common | sent_variables((), codes)
         known = {*self._declared, *variables, *own}
         refuse_set(self._snakefiles, known)
         refuse_read(codes, known)
         names = names_imported_in(codes) | self._imported
         unsent = {name: value for name, value in variables.items() if name not in self._declared}
-        return JobSession(unsent, home_settings(self._without, codes), names)
+        return JobSession(unsent, home_settings(self._without, codes), names, list(reached))
 
 
 @cache
 def own_build_of(word: str) -> str:
-    """Return the path of the user's own program, if it hides a system's one that a job would get instead."""
+    """Return the path of the user's own program of some name, which a job without an environment lacks."""
     found = shutil.which(word) if "/" not in word and word.isprintable() and len(word) < 256 else None
-    # The packages beside Snakemake and an activated environment reach jobs in other ways.
-    managed = (f"{sys.prefix}/", f"{os.environ.get('CONDA_PREFIX', sys.prefix)}/")
-    if not found or TAKEN.match(found) or TAKEN_IN_JAIL.match(found) or found.startswith(managed):
+    # The packages beside Snakemake reach jobs in another way.
+    if not found or TAKEN.match(found) or TAKEN_IN_JAIL.match(found) or found.startswith(f"{sys.prefix}/"):
         return ""
     system = shutil.which(word, path=os.defpath)
-    return found if system and not Path(system).samefile(found) else ""
+    return "" if system and Path(system).samefile(found) else found
