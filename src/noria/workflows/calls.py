@@ -25,8 +25,9 @@ from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.search_path import added_modules, modules_in
+from noria.workflows.software.search_path import add_outside_modules, modules_in
 from noria.workflows.software.session import UserSession
+from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import output_name, plan_step
 
 
@@ -59,6 +60,7 @@ class CallPlanner:
         without: Collection[str],
         undeclared: UndeclaredFiles,
     ) -> None:
+        self._declared = declared
         self._is_local = dag.workflow.executor_settings.local
         subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
@@ -78,6 +80,9 @@ class CallPlanner:
         """
         members = members_of(job)
         planned = {one: plan_step(one) for one in members}
+        for each in planned.values():
+            contents = [each.code.encode(errors="replace"), *each.step["scripts"].values()]
+            refuse_tokens(contents, self._declared)
         environments = {own_environment(one, has_gpus=bool(limits["gpus"])) for one in members}
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
@@ -109,7 +114,7 @@ class CallPlanner:
         if is_python or not stated:
             named.add_modules(modules_in(self._session.python_path, session.imports))
         if is_python:
-            named.files |= added_modules(session.code)
+            add_outside_modules(named, session.code, session.imports)
         files = self.chooser.choose(job, named, inputs, products, carried)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(

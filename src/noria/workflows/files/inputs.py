@@ -74,6 +74,15 @@ class NamedPaths:
     outside: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
 
+    def add_code(self, name: str) -> None:
+        """Add a source file, and the paths that it quotes."""
+        self.files.add(name)
+        quoted = quoted_in(read_code(Path(name)))
+        self.words |= names_in(quoted)
+        for word in quoted:
+            _add_word(self, word)
+            _add_word(self, str(Path(name).parent / word))
+
     def add_modules(self, modules: set[str]) -> None:
         """Add the files and folders that the code imports. A hidden one stays here, so its job must fail."""
         self.files.update(filter(os.path.isfile, modules))
@@ -144,13 +153,8 @@ def named_paths(
     named.code.update(name for name in code if not any(map(is_written, steps_of(name))))
     named.files |= code
     for name in named.code:
-        folder = Path(name).parent
-        named.files.update(code_in(folder.absolute()))
-        quoted = quoted_in(read_code(Path(name)))
-        named.words |= names_in(quoted)
-        for word in quoted:
-            _add_word(named, word)
-            _add_word(named, str(folder / word))
+        named.files.update(code_in(Path(name).parent.absolute()))
+        named.add_code(name)
     return named
 
 

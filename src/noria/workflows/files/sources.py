@@ -39,7 +39,7 @@ class ProjectSources:
         self, is_written: Callable[[str], bool], started: float, without: Collection[str] = ()
     ) -> None:
         self._versions: dict[str, tuple[int, int]] = {}
-        self.tracked = tracked_files()
+        self.tracked = tracked_files(Path.cwd())
         """The files that git tracks; None without a repository."""
         room = BYTES_MAX
         for name, size, time_ns in _candidates(without, self.tracked):
@@ -66,13 +66,13 @@ def _candidates(without: Collection[str], tracked: set[str] | None) -> list[tupl
     return sorted(rows, key=lambda row: (row[0].count("/"), row[1], row[0]))
 
 
-def tracked_files() -> set[str] | None:
-    """Return the files that git tracks below the working folder; None if that lies in no repository."""
-    if not any((folder / ".git").exists() for folder in (Path.cwd(), *Path.cwd().parents)):
+def tracked_files(folder: Path) -> set[str] | None:
+    """Return the files that git tracks below an absolute `folder`; None if that lies in no repository."""
+    if not any((one / ".git").exists() for one in (folder, *folder.parents)):
         return None
     command = ["git", "ls-files", "-z"]
     try:
-        done = subprocess.run(command, capture_output=True, timeout=GIT_SECONDS, check=True)
+        done = subprocess.run(command, cwd=folder, capture_output=True, timeout=GIT_SECONDS, check=True)
     except (OSError, subprocess.SubprocessError):
         # What the user keeps out of the repository is unknown.
         return set()

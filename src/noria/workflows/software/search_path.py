@@ -11,13 +11,14 @@ import subprocess
 import sys
 from collections.abc import Collection, Iterable
 from functools import cache, lru_cache
+from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 from typing import Final
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.native.client.dependencies.installed import installed_in, providers
-from noria.workflows.files.inputs import code_in, normal_name
-from noria.workflows.files.sources import may_travel
+from noria.workflows.files.inputs import NamedPaths, code_in, normal_name
+from noria.workflows.files.sources import may_travel, tracked_files
 
 PRINT_PATH: Final = r"import os, sys; os.write(1, os.fsencode('\0'.join(sys.path)))"
 START_SECONDS: Final = 60
@@ -44,23 +45,35 @@ def added_folders() -> list[Path]:
     return _added(tuple(dict.fromkeys([*script_path(), *block_path()])))
 
 
-def added_modules(imported: Iterable[Path]) -> set[str]:
-    """Return the modules of the added folders outside the project, where no stand-in shows a missing one.
+def add_outside_modules(named: NamedPaths, code: Collection[Path], names: Collection[str]) -> None:
+    """Give a job the modules of the added folders outside the project, where no stand-in shows a lack.
 
-    Code may compute a module's name, so all go. Of namespace packages, only the `imported` files do.
+    It reaches the files in `code`, and imports the top-level `names`.
     """
-    folders = [one for one in added_folders() if not one.is_relative_to(Path.cwd())]
-    names = {normal_name(file) for file in imported if any(map(file.is_relative_to, folders))}
+    for folder in (one for one in added_folders() if not one.is_relative_to(Path.cwd())):
+        imported = {normal_name(file) for file in code if file.is_relative_to(folder)}
+        for name in imported:
+            named.add_code(name)
+        named.add_modules(imported | {normal_name(file) for one in names for file in _compiled(folder, one)})
+        named.files.update(_source_modules(folder))
+
+
+@cache
+def _source_modules(folder: Path) -> list[str]:
+    """Return the modules whose names code may compute. As in the project, git tells which are private."""
     # The home folder holds the code of other projects too.
-    names.update(name for one in folders if not Path.home().is_relative_to(one) for name in code_in(one))
-    return {name for name in names if name.endswith(".py") and may_travel(name)}
+    if Path.home().is_relative_to(folder):
+        return []
+    tracked = tracked_files(folder)
+    names = (name for name in code_in(folder) if name.endswith(".py") and may_travel(name))
+    return [name for name in names if tracked is None or os.path.relpath(name, folder) in tracked]
 
 
 def modules_in(folders: Iterable[Path], names: Collection[str]) -> set[str]:
     """Return the files and packages that some folders have of these top-level `names`."""
     paths: list[Path] = []
     for folder, name in ((folder, name) for folder in folders for name in names if name != "noria"):
-        paths += filter(Path.is_file, [folder / f"{name}.py", *folder.glob(f"{name}.*so")])
+        paths += filter(Path.is_file, [folder / f"{name}.py", *_compiled(folder, name)])
         # Python prefers any other module to a folder without this file, such as one of data named csv.
         if (folder / name / "__init__.py").exists() or ((folder / name).is_dir() and not _is_taken(name)):
             paths.append(folder / name)
@@ -71,6 +84,11 @@ def is_installed(path: str) -> bool:
     """Return whether a path belongs to this Python's installation, or to one of its packages."""
     tops = sys.prefix, sys.base_prefix, site.getusersitepackages()
     return any(map(Path(path).is_relative_to, tops))
+
+
+def _compiled(folder: Path, name: str) -> list[Path]:
+    endings = *EXTENSION_SUFFIXES, ".pyc"
+    return [*filter(os.path.isfile, (folder / (name + ending) for ending in endings))]
 
 
 def _is_taken(name: str) -> bool:

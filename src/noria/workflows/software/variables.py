@@ -35,6 +35,10 @@ READ: Final = re.compile(
 SET: Final = re.compile(
     r"""^[^#\n]*(?:environ\[|environ\.setdefault\()["'](\w+)["'](?:\]\s*\+?=[^=]|,)""", re.MULTILINE
 )
+TOKENS: Final = ("GITHUB_TOKEN", "GITLAB_TOKEN")
+"""Snakemake writes these into the URL of a Snakefile from a server, and so into ``workflow.basedir``."""
+TOKEN_LENGTH_MIN: Final = 8
+"""A shorter value is no real token, and would occur in code by chance."""
 NOT_SENT: Final = "which jobs do not get: pass --envvars {name}, or unset it"
 
 
@@ -63,6 +67,14 @@ def refuse_set(snakefiles: Iterable[str], known: Collection[str]) -> None:
     """Raise `RuleRefused` if the workflow sets such a variable. Any of its programs may read that."""
     if name := min(_named(SET, snakefiles).difference(known), default=""):
         raise RuleRefused(f"the Snakefile sets the variable {name}, {NOT_SENT.format(name=name)}")
+
+
+def refuse_tokens(contents: Collection[bytes], declared: Collection[str]) -> None:
+    """Raise `RuleRefused` if a job's `contents` have one of Snakemake's tokens that is not `declared`."""
+    for name in (name for name in TOKENS if name not in declared):
+        token = os.fsencode(os.environ.get(name, ""))
+        if len(token) >= TOKEN_LENGTH_MIN and any(token in content for content in contents):
+            raise RuleRefused(f"it has a value with your {name}, which miners would see: unset that")
 
 
 def _named(pattern: re.Pattern[str], codes: Iterable[str]) -> set[str]:
