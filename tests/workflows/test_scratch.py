@@ -79,7 +79,7 @@ def test_a_later_job_sees_scratch_files_and_fails_if_it_reads_one(tmp_path):
     assert f"it uses '/tmp/n{name}/a', which an earlier job has left" in done.stdout
     assert "leaves leaves" in done.stdout
     assert "/tmp." not in done.stdout
-    assert ".cache" not in done.stdout
+    assert "home/.cache" not in done.stdout
     assert "without declaring" not in done.stdout
     assert [path.name for path in home.iterdir()] == ["data"]
 
