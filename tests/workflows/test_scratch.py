@@ -48,7 +48,7 @@ AFTER_A_LOCAL_RUN = """
     rule reuses:
         input: lambda wildcards: ["reuses-1"] if wildcards.n == "2" else []
         output: "reuses-{n}"
-        shell: "echo {wildcards.n} > ~/s.txt; cat ~/s.txt ~/project/Snakefile | head -1 > {output}"
+        shell: "echo {wildcards.n} > ~/s.txt; cat ~/s.txt ~/project/Snakefile | sed -n 1p > {output}"
     rule renews:
         output: touch("renewed")
         shell: "cd; echo new > value.txt"
