@@ -40,7 +40,7 @@ def names_imported_in(codes: Iterable[str]) -> set[str]:
 def files_imported_in(texts: Iterable[str]) -> list[Path]:
     """Return the own modules that a shell's `texts` import."""
     main = Path.cwd() / "main"
-    return [file for text in texts for dotted in _imports(text) for file in own_files(dotted, main)]
+    return [file for text in texts for file in own_files(_imports(text), main)]
 
 
 def reached_code(sources: Iterable[Path], is_written: Callable[[str], bool]) -> dict[Path, str]:
@@ -55,7 +55,7 @@ def reached_code(sources: Iterable[Path], is_written: Callable[[str], bool]) -> 
         if path in codes or any(map(is_written, steps_of(normal_name(path)))):
             continue
         codes[path] = read_code(path)
-        pending += [file for dotted in _imports(codes[path]) for file in own_files(dotted, path)]
+        pending += own_files(_imports(codes[path]), path)
         # A Snakefile quotes the scripts of all rules, also of local ones.
         if path.suffix in CODE_SUFFIXES:
             words = quoted_in(COMMENT.sub("", codes[path]))
@@ -74,12 +74,12 @@ def _imports(source: str) -> frozenset[str]:
     return frozenset(names)
 
 
-def own_files(dotted: str, importer: Path) -> list[Path]:
-    """Return the files that an import may run. Scripts often add any folder above them to `sys.path`."""
+def own_files(imports: Iterable[str], importer: Path) -> list[Path]:
+    """Return the files that some imports may run. Scripts often add any folder above them to `sys.path`."""
     project = Path.cwd()
     folders = {project, importer.parent, *(one for one in importer.parents if one.is_relative_to(project))}
     folders.update(python_path(), added_folders())
-    parts = list(filter(None, dotted.split(".")))
-    stems = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
+    paths = (list(filter(None, dotted.split("."))) for dotted in imports)
+    stems = {"/".join(parts[:count]) for parts in paths for count in range(1, len(parts) + 1)}
     names = [stem + ending for stem in stems for ending in (".py", "/__init__.py")]
     return list(filter(os.path.isfile, (folder / name for folder in folders for name in names)))

@@ -65,7 +65,7 @@ def imported_packages(
                 own = [rule.shellcmd, *strings_in(list(rule.params))]
                 for module in MAIN_MODULE.findall("\n".join(own)):
                     names.add(module.partition(".")[0])
-                    sources += own_files(f"{module}.__main__", Path.cwd() / "main")
+                    sources += own_files([f"{module}.__main__"], Path.cwd() / "main")
                 sources += _started_scripts(rule, own, workflow.dag)
                 texts += own
         elif rule.wrapper or rule.notebook or str(rule.script).endswith(".py"):

@@ -35,7 +35,7 @@ def script_path() -> list[str]:
 
 
 def block_path() -> list[str]:
-    """Return it for a block. There, a relative name keeps the meaning that it had before ``workdir:``."""
+    """Return `sys.path` for a block, where a relative name keeps its meaning from before ``workdir:``."""
     entries = (one for one in sys.path if isinstance(one, str))
     return _existing(getattr(sys.path_importer_cache.get(one), "path", one) for one in entries)
 

@@ -38,7 +38,7 @@ SET: Final = re.compile(
 TOKENS: Final = ("GITHUB_TOKEN", "GITLAB_TOKEN")
 """Snakemake writes these into the URL of a Snakefile from a server, and so into ``workflow.basedir``."""
 TOKEN_LENGTH_MIN: Final = 8
-"""A shorter value is no real token, and would occur in code by chance."""
+"""Real tokens are longer than this. A short placeholder could match ordinary code by chance."""
 NOT_SENT: Final = "which jobs do not get: pass --envvars {name}, or unset it"
 
 
