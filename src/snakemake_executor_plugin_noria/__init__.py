@@ -22,7 +22,10 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     labels: str | None = _text("Use only machines with all these labels.", "LABEL,...")
     connect: str | None = _text("The servers that rules may reach.", "HOST[:PORT],...")
     files: str | None = _text("Files and folders that every job gets beside its input.", "PATH,...")
-    without: str | None = _text("Folders and settings whose undeclared content jobs may miss.", "PATH,...")
+    without: str | None = _text("Undeclared folders, settings and programs that jobs may miss.", "PATH,...")
+    any_paths: bool = field(
+        default=False, metadata={"help": "Accept outputs that show a jail's path for an outside file."}
+    )
     conda: str | None = _text(
         "A file or folder for rules without conda:, or none for no environment.", "PATH"
     )

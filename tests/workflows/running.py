@@ -11,6 +11,8 @@ PROJECT = Path(__file__).with_name("project")
 SNAKEMAKE = [sys.executable, "-m", "snakemake", "--scheduler", "greedy"]
 IN_JAIL = ["--executor", "noria", "--noria-local", "--jobs", "2"]
 SECONDS = 280
+PATH = f"{Path(sys.executable).parent}:/usr/local/bin:/usr/bin:/bin"
+"""A developer's other programs, such as another Python, would make rules fail."""
 
 
 def snakemake(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess:
@@ -29,7 +31,7 @@ def snakemake(folder: Path, *words: str, **variables: str) -> subprocess.Complet
 
 def environment_for(folder: Path) -> dict[str, str]:
     own = {"XDG_CACHE_HOME": str(folder.parent / "cache"), "XDG_STATE_HOME": str(folder.parent / "state")}
-    return {**os.environ, **own, "LC_ALL": "C.UTF-8", "RULE_WORD": "word"}
+    return {**os.environ, **own, "PATH": PATH, "LC_ALL": "C.UTF-8", "RULE_WORD": "word"}
 
 
 def project_with(parent: Path, snakefile: str, files: dict[str, str] | None = None) -> Path:

@@ -28,6 +28,22 @@ PASSING = """
         params: folder=lambda wildcards: "~/state" if wildcards.place == "home" else f"/tmp/{config['name']}"
         shell: "(cat {params.folder}/a || echo none) > {output}"
 """
+FAILING = """
+    rule leaves:
+        output: touch("left")
+        shell: "echo 1 > ~/first"
+    rule breaks:
+        output: "broken"
+        shell: "test ! -e ~/half; echo 1 > ~/half; exit 3"
+    rule edits:
+        input: "left"
+        output: touch("edited")
+        retries: 1
+        shell: "test ! -e ~/first || sed -i s/1/2/ ~/first"
+    rule reads:
+        output: "read"
+        shell: "(cat ~/half || echo none) > {output}"
+"""
 STATED = """
     rule copies:
         input: workflow.source_path("table.csv")
@@ -90,6 +106,19 @@ def test_a_later_job_sees_scratch_files_and_fails_if_it_reads_one(tmp_path):
     # Its folders must be gone, or `mkdir` would fail.
     done = run("left", "--force")
     assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.long
+def test_the_scratch_files_of_a_failed_job_count_too(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, FAILING, {"../home/other": ""})
+    home = tmp_path / "home"
+    done = snakemake(folder, "breaks", "edits", *IN_JAIL, "--keep-going", HOME=str(home))
+    assert done.stdout.count(f"edits failed on Noria: it uses '{home}/first'") == 2, done.stdout
+    done = snakemake(folder, "reads", *IN_JAIL, HOME=str(home))
+    assert f"reads failed on Noria: it uses '{home}/half', which an earlier job has left" in done.stdout
+    # The job itself starts anew, since nobody could delete its files.
+    assert "exited with status 3" in snakemake(folder, "breaks", *IN_JAIL, HOME=str(home)).stdout
 
 
 def test_a_stated_tmpdir_and_a_cached_source_give_the_local_files(tmp_path):

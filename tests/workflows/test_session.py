@@ -1,6 +1,5 @@
 """A job gets what its code takes from the user's shell, or the user is told."""
 
-import os
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,9 +17,6 @@ RULES = """
     rule configured:
         output: "configured"
         shell: "python3 configured.py > {output}"
-    rule own_program:
-        output: "own_program"
-        shell: "echo abc | rev > {output}"
 """
 FILES = {
     "seeded.py": 'import importlib, os\nKEY = "LAB_SEED"\n'
@@ -30,21 +26,17 @@ FILES = {
     "../modules/inline.py": "print('inline')",
     "../modules/unused/deep/a.txt": "",
     "../home/.config/lab.ini": "1",
-    "../bin/rev": "#!/bin/sh",
 }
 
 
-def test_variables_and_loose_modules_travel_but_settings_and_own_programs_are_named(tmp_path):
+def test_variables_and_loose_modules_travel_but_settings_are_named(tmp_path):
     require_jail()
     folder = project_with(tmp_path, RULES, FILES)
-    (tmp_path / "bin/rev").chmod(0o755)
     session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "modules"), "HOME": str(tmp_path / "home")}
-    session |= {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "TZ": "Asia/Tokyo"}
-    done = snakemake(folder, "inherits", "configured", "own_program", *IN_JAIL, "--keep-going", **session)
+    done = snakemake(folder, "inherits", "configured", *IN_JAIL, "--keep-going", TZ="Asia/Tokyo", **session)
     assert (folder / "inherits").exists(), done.stdout
     assert (folder / "inherits").read_text() == "3 7\ninline\n"
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
-    assert f"has started rev, that was the miner's, and not your {tmp_path}/bin/rev" in done.stdout
     assert "SandboxWarning" not in done.stdout
     assert "runs again" not in done.stdout
 

@@ -3,7 +3,6 @@
 import ast
 import hashlib
 import json
-import os
 import re
 import subprocess
 from pathlib import Path
@@ -19,7 +18,7 @@ from noria.primitives.types import Address
 from noria.workflows.results import reason_of
 from tests.native.conda.channel import Channel
 from tests.native.jails import require_jail
-from tests.workflows.running import IN_JAIL, project_with, snakemake
+from tests.workflows.running import IN_JAIL, PATH, project_with, snakemake
 
 PYTHON = """
     from noria.workflows.software.packages import imported_packages
@@ -42,6 +41,9 @@ TOOLS = """
         output: "module"
         log: "module.log"
         shell: "command -v tool > {log} || (echo No module named x > {log}; false); tool > {output}"
+    rule script:
+        output: "script"
+        script: "starts.py"
     rule plain:
         output: "plain"
         shell: "printenv CONDA_PREFIX > {output} || true"
@@ -61,18 +63,18 @@ def test_a_shell_rules_script_gets_its_imports_and_a_missing_module_names_the_op
 
 def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_path):
     require_jail()
-    folder = project_with(tmp_path, TOOLS)
+    folder = project_with(tmp_path, TOOLS, {"starts.py": "import os\nos.system('tool > script')"})
     prefix = tmp_path / "activated"
     (prefix / "bin").mkdir(parents=True)
     for name in ("tool", "python"):
         (prefix / "bin" / name).touch(0o755)
-    variables = {"PATH": f"{prefix}/bin:{os.environ['PATH']}"}
+    variables = {"PATH": f"{prefix}/bin:{PATH}"}
     with Channel(tmp_path) as channel:
         _environment_with_tool(prefix, channel)
-        words = ["made", "module", "plain", *IN_JAIL]
+        words = ["made", "module", "script", "plain", *IN_JAIL]
         done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option, **variables)
     assert done.returncode == 0, done.stdout
-    assert [(folder / name).read_text() for name in ("made", "plain")] == ["tool 1.0\n", ""]
+    assert [(folder / name).read_text() for name in ("made", "script", "plain")] == ["tool 1.0\n"] * 2 + [""]
     assert (folder / "module.log").read_text().endswith("/tool\n")
     assert done.stdout.count(f"with the packages of {prefix}") == 1
 
@@ -144,7 +146,7 @@ def test_a_rule_may_give_its_environment_by_name_or_folder(tmp_path):
     (tmp_path / "bin/conda").chmod(0o755)
     with Channel(tmp_path) as channel:
         _environment_with_tool(tmp_path / "envs/own", channel)
-        variables = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "NORIA_CONDA_CHANNELS": channel.option}
+        variables = {"PATH": f"{tmp_path}/bin:{PATH}", "NORIA_CONDA_CHANNELS": channel.option}
         done = snakemake(folder, *dict(rules), *IN_JAIL, "--sdm", "conda", "--keep-going", **variables)
     assert "this machine has no conda environment 'no'" in done.stdout, done.stdout
     assert [(folder / name).read_text() for name in ("named", "placed")] == ["tool 1.0\n"] * 2

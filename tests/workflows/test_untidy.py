@@ -11,7 +11,7 @@ import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only i
 from noria.workflows.files.graph import WorkflowFiles
 from noria.workflows.files.listing import list_project
 from noria.workflows.files.misses import REPEATS_MAX, MissedPaths, missed_by
-from noria.workflows.files.side_files import SideFiles, WriteRight
+from noria.workflows.files.side_files import SideFiles, WriteRight, note_scratch
 from noria.workflows.files.undeclared import SCRATCH_MAX, UndeclaredFiles
 from noria.workflows.jail.orders import FOLDER, REMOVED
 from tests.native.jails import require_jail
@@ -269,13 +269,7 @@ def test_a_miner_cannot_pile_up_scratch_files():
     _take(undeclared, ["Makefile"])
     for job in range(12):
         left = [(f"/tmp/left-{job}/{number}", 1, 0o644, "") for number in range(5000)]
-        report = {
-            "changes": [],
-            "scratch": [("/tmp/\0", 1, 0, ""), ("Makefile", 1, 0, ""), *left],
-            "appended": [],
-            "times": {},
-        }
-        SideFiles(undeclared, report, 0, [], lambda _: None).note_scratch("product")
+        note_scratch(undeclared, [("/tmp/\0", 1, 0, ""), ("Makefile", 1, 0, ""), *left], "product")
     listing = list_project([], [], set())
     undeclared.amend(listing, [])
     assert len(listing.rows) == SCRATCH_MAX + 1

@@ -3,7 +3,6 @@
 import os
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -139,7 +138,7 @@ def test_what_cannot_be_shown_fails_until_the_user_accepts_it(tmp_path):
     done = snakemake(folder, "deep", "settings", "target", "counts", *IN_JAIL, "--keep-going", HOME=home)
     assert "deep failed on Noria: it uses '.git/refs/main'" in done.stdout, done.stdout
     assert "settings failed on Noria: it reads your settings in '~/.Rprofile'" in done.stdout
-    assert "target failed on Noria: it depends on where a link out of the project leads" in done.stdout
+    assert "target failed on Noria: it shows the real path of a file outside" in done.stdout
     assert (folder / "counts").read_text() == "4100\n"
     done = snakemake(folder, "deep", "settings", *IN_JAIL, "--noria-without=.git,~/.Rprofile,many", HOME=home)
     assert done.returncode == 0, done.stdout
@@ -176,7 +175,7 @@ def test_a_rule_gets_its_gpu(tmp_path, hardware):
             shell: "find /dev -name 'nvidia?' > {{output}}"
     """
     folder = project_with(tmp_path, rules)
-    done = snakemake(folder, "gpus0", "gpus1", *IN_JAIL)
+    done = snakemake(folder, "gpus0", "gpus1", *IN_JAIL, PATH=os.environ["PATH"])
     assert done.returncode == 0, done.stdout
     assert [(folder / name).read_text() for name in ("gpus0", "gpus1")] == ["", "/dev/nvidia0\n"]
 
@@ -185,7 +184,7 @@ def test_the_guides_slurm_array_runs(tmp_path):
     page = (REPOSITORY / "docs/guide/workflows.md").read_text()
     [commands] = re.findall(r"test_the_guides_slurm_array_runs -->\n```sh\n(.*?)```", page, re.DOTALL)
     folder = project_with(tmp_path, "", {"job.sh": "echo $SLURM_ARRAY_TASK_ID > task-$SLURM_ARRAY_TASK_ID\n"})
-    variables = environment_for(folder) | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    variables = environment_for(folder)
     local = commands.replace("--native", "--native --local")
     subprocess.run(["sh", "-ec", local], cwd=folder, env=variables, check=True, timeout=120)
     assert [path.read_text() for path in sorted(folder.glob("out/task-*"))] == ["1\n", "2\n", "3\n"]

@@ -24,9 +24,11 @@ from noria.workflows.limits import layers_of
 from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
+from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.search_path import add_outside_modules, modules_in
+from noria.workflows.software.search_path import add_outside_modules, added_folders, modules_in
 from noria.workflows.software.session import UserSession
+from noria.workflows.software.unsent_modules import module_stand_ins, with_stand_ins
 from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import output_name, plan_step
 
@@ -39,6 +41,12 @@ class JobCall:
     order: JobOrder
     files: ChosenFiles
     carried: list[CarriedPackages]
+
+    @property
+    def first_product(self) -> str:
+        """The path by which later runs know this job."""
+        products = (name for layer in self.order["layers"] for step in layer for name in step["products"])
+        return next(products, self.order["side_folder"])
 
 
 def members_of(job: Any) -> list[Any]:
@@ -61,7 +69,11 @@ class CallPlanner:
         undeclared: UndeclaredFiles,
     ) -> None:
         self._declared = declared
-        self._is_local = dag.workflow.executor_settings.local
+        self._without = without
+        self._settings = dag.workflow.executor_settings
+        self._first_folder = Path(dag.workflow.workdir_init)
+        self._is_local = self._settings.local
+        self._programs = UserPrograms(without, has_chosen=bool(self._settings.conda))
         subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
         self.chooser = FileChooser(dag, shared, without, undeclared)
@@ -111,10 +123,11 @@ class CallPlanner:
         )
         is_python = any(each.is_python for each in planned.values())
         # As in Snakemake, a rule's own environment hides PYTHONPATH from commands.
-        if is_python or not stated:
-            named.add_modules(modules_in(self._session.python_path, session.imports))
+        searched = self._session.python_path if is_python or not stated else []
+        named.add_modules(modules_in(searched, session.imports))
         if is_python:
             add_outside_modules(named, session.code, session.imports)
+            searched = [*searched, *added_folders(), self._first_folder]
         files = self.chooser.choose(job, named, inputs, products, carried)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(
@@ -129,11 +142,15 @@ class CallPlanner:
             real_home=str(Path.home().resolve()),
             settings=session.settings,
             variables=session.variables,
-            python_path=[] if stated else list(map(str, self._session.python_path)),
+            python_path=[] if stated else with_stand_ins(map(str, self._session.python_path)),
+            programs=self._programs.of_job(environment and environment.prefix, is_stated=bool(stated)),
+            modules=module_stand_ins(searched, session.imports, [*files.sent, *self._without], files.listed),
+            checks_paths=not self._settings.any_paths,
             umask=self._session.umask,
             expected=files.expected,
             collation=self._session.collation,
             has_conda=environment is not None,
+            is_conda_chosen=bool(stated or self._settings.conda),
             has_snakemake=bool(environment and environment.has_snakemake),
             user_base=str(base.folder) if base else "",
             own_packages=str(own.folder) if own else "",

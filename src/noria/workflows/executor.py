@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -24,9 +25,9 @@ from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.inputs import normal_name, words_of
-from noria.workflows.files.misses import missed_by
-from noria.workflows.files.side_files import SideFiles
+from noria.workflows.files.inputs import normal_name
+from noria.workflows.files.misses import left_by, missed_by
+from noria.workflows.files.side_files import SideFiles, note_scratch
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 from noria.workflows.jail.changes import UNDECLARED_MAX
 from noria.workflows.jail.guest import run_job, some
@@ -50,7 +51,6 @@ from noria.workflows.software.environments import (
     uses_conda,
 )
 from noria.workflows.software.reruns import common_hash, record_common
-from noria.workflows.software.session import own_build_of
 from noria.workflows.software.settings import locale_variables
 
 ON_THIS_MACHINE: Final = frozenset(
@@ -68,13 +68,10 @@ GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets th
 SOURCES: Final = "every job gets the project's small source files: {names}"
 CARRIED: Final = "no index gives miners your {names}, so jobs get the files of your installation"
 VARIABLES: Final = "jobs get these of your variables: {names}"
-OWN_BUILD: Final = (
-    "if {rule} has started {name}, that was the miner's, and not your {path}. To use yours, give its conda "
-    "environment to --noria-conda, or else that path in the rule's command"
-)
 ACTIVATED: Final = (
-    "a machine lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
-    "--noria-conda {prefix} to give them to all rules from the start"
+    "a job lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
+    "--noria-conda {prefix} to give them to all rules from the start, or --noria-without {prefix}/bin to "
+    "accept the miners' programs"
 )
 NOT_RETURNED: Final = (
     "{rule} has written, changed or removed {names} without declaring that, and this does not return. Only "
@@ -276,6 +273,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             show("\n".join(shown))
         if error is not None:
             reason = f"{info.job.name} failed on Noria: {self._reason_of(error)}"
+            note_scratch(self._undeclared, left_by(error), call.first_product)
             self._fail(info, "\n".join([reason, *ends, *side_logs(error, members), *hints]))
             return
         try:
@@ -306,7 +304,6 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             record_common(member)
             if member.benchmark:
                 write_benchmark(member, measures)
-        self._warn_of_own_builds(job.name, call)
 
     def _take_side_files(self, rule: str, call: JobCall, report: JobReport) -> set[str]:
         """Return the undeclared files that a job has added to the project. May raise `RuleRefused`."""
@@ -315,10 +312,11 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         )
         files = SideFiles(self._undeclared, report, call.files.turn, call.files.listed, right_to)
         files.take(Path(call.order["side_folder"]))
-        products = (name for layer in call.order["layers"] for step in layer for name in step["products"])
-        self._warn_of(rule, {DISCARDED: files.note_scratch(next(products, call.order["side_folder"]))})
-        if files.stale and self._planner.chooser.files.has_local_work():
-            raise RuleRefused(STALE.format(names=some(files.stale)))
+        left = note_scratch(self._undeclared, report["scratch"], call.first_product)
+        self._warn_of(rule, {DISCARDED: left})
+        stale = [*files.stale, *filter(os.path.isfile, left)]
+        if stale and self._planner.chooser.files.has_local_work():
+            raise RuleRefused(STALE.format(names=some(stale)))
         for text, paths in (NOT_RETURNED, files.lost), (CLASHED, files.clashed):
             if names := [name for name in paths if self._warned.claim(text + name)]:
                 self.logger.warning(f"noria: {text.format(rule=rule, names=some(names))}")
@@ -333,13 +331,6 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self.logger.warning(f"noria: {VARIABLES.format(names=names)}")
         for one in call.carried:
             self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
-
-    def _warn_of_own_builds(self, rule: str, call: JobCall) -> None:
-        """Name the user's programs in a job that has succeeded without them, and so has found others."""
-        steps = (step for layer in call.order["layers"] for step in layer if not call.order["has_conda"])
-        words = {word for step in steps for text in step["commands"] for word in words_of(text)}
-        for path in sorted(filter(None, map(own_build_of, words))):
-            self._warn_once(path, OWN_BUILD.format(rule=rule, path=path, name=Path(path).name))
 
     def _warn_of(self, rule: str, paths: dict[str, list[str]]) -> None:
         """Give each warning that has paths, once for a rule."""

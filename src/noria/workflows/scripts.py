@@ -31,7 +31,7 @@ from snakemake.workflow import Workflow
 from noria.native.client.image.origins import namespace
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import cells_of
-from noria.workflows.jail.guest import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
+from noria.workflows.jail.environment import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE
 from noria.workflows.software.search_path import (
     added_folders,
     block_path,
@@ -39,6 +39,7 @@ from noria.workflows.software.search_path import (
     python_path,
     script_path,
 )
+from noria.workflows.software.unsent_modules import with_stand_ins
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,
@@ -157,7 +158,8 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
     roots = [Path.cwd(), Path(workflow.basedir), *added_folders()]
     early, late = _own_folders(block_path(), [*roots, *python_path()])
     # Snakemake runs a block in a new `python -m`, which it starts in the user's first folder.
-    cloudpickle.dump(([*early, str(workflow.workdir_init)], late), content)
+    early += with_stand_ins([str(workflow.workdir_init)])
+    cloudpickle.dump((early, late), content)
     try:
         _BlockPickler(content).dump((function, dict(arguments), variables, settings))
     except Exception as error:
@@ -231,7 +233,8 @@ def _own_folders(path: list[str], roots: Sequence[Path]) -> tuple[list[str], lis
     """Return the user's folders on a search `path`: those before the standard library, and those after it."""
     early = list(takewhile(lambda one: one != STANDARD_LIBRARY, path))
     late = path[len(early) :]
-    return [one for one in early if _is_own(one, roots)], [one for one in late if _is_own(one, roots)]
+    early, late = (with_stand_ins(one for one in part if _is_own(one, roots)) for part in (early, late))
+    return early, late
 
 
 def _own_modules(roots: Sequence[Path]) -> list[str]:

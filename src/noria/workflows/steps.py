@@ -83,6 +83,7 @@ def plan_step(job: Any) -> PlannedStep:
         sources={name: (one.st_mode & 0o777, one.st_mtime_ns) for name, one in statuses.items()},
         env=_variables(job.threads, arguments["resources"].tmpdir),
         products=[*map(normal_name, job.output), *logs],
+        logs=logs,
         touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
         pipes=[normal_name(file) for file in job.output if is_flagged(file, "pipe")],
         shadow=shadow,

@@ -15,9 +15,10 @@ from typing import Final
 
 from noria.client.files.inputs.returned_links import HOPS_MAX
 from noria.client.files.inputs.snapshot import steps_of
+from noria.workflows.jail import orders
 from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed
 
-STATE: Final = Path(".snakemake/noria")
+STATE: Final = Path(orders.STATE)
 ENTRIES_MAX: Final = 100_000
 """A jail needs about 0.1 ms and one watch of inotify for each."""
 SKIPPED: Final = (".snakemake", "__pycache__")

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed, Missed
+from noria.workflows.jail.orders import FOLDER, UNLISTED, Change, Listed, Missed
 
 REPEATS_MAX: Final = 10
 """A program often ends at the first file that it misses, so each further folder can cost a repeat."""
@@ -29,6 +29,14 @@ def missed_by(error: BaseException) -> Missed:
         return msgspec.convert(vars(error), Missed)
     except msgspec.ValidationError:
         return Missed(files=[], folders=[], programs=[])
+
+
+def left_by(error: BaseException) -> list[Change]:
+    """Return what a failed job says that it has left in its scratch space."""
+    try:
+        return msgspec.convert(vars(error).get("scratch"), list[Change])
+    except msgspec.ValidationError:
+        return []
 
 
 class MissedPaths:

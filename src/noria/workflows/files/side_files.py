@@ -119,18 +119,6 @@ class SideFiles:
         self.lost = sorted(lost - {name.rpartition("/")[0] for name in lost} - {*self.clashed}) + odd
         self.stale = sorted(filter(os.path.isfile, (name for name in lost if new[name].size >= 0)))
 
-    def note_scratch(self, product: str) -> list[str]:
-        """Record what the job with this `product` has left in its scratch space, and return the files."""
-        now = time.time_ns()
-        new = {}
-        for name, size, mode, _ in filter(_is_plausible, self._report["scratch"][:LEFT_MAX]):
-            if key_of(name).startswith("/"):
-                new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=product)
-        self._record.note(new)
-        files = sorted(name for name in new if new[name].size >= 0 and self._record.holds(name))
-        self.stale += filter(os.path.isfile, files)
-        return files
-
     def _has_written(self, name: str, copy: Path, mode: int) -> bool:
         """Put a file's `copy`, or its new end, into place if the job may do that. Return whether so."""
         if not _is_own_file(copy):
@@ -204,6 +192,20 @@ class SideFiles:
         if record.size == REMOVED:
             return os.path.lexists(name)
         return record.size == REMODED or self._record.holds(name)
+
+
+def note_scratch(record: UndeclaredFiles, left: list[Change], product: str) -> list[str]:
+    """Record what the job with this `product` has `left` in its scratch space, and return the files."""
+    now = time.time_ns()
+    new = {}
+    for name, size, mode, _ in filter(_is_plausible, left[:LEFT_MAX]):
+        if key_of(name).startswith("/"):
+            # A job that runs again starts without its own files, but must still see those of others.
+            earlier = record.get(name)
+            owner = earlier.product if earlier and earlier.product else product
+            new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=owner)
+    record.note(new)
+    return sorted(name for name in new if new[name].size >= 0 and record.holds(name))
 
 
 def is_data(name: str) -> bool:

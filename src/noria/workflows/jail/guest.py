@@ -6,7 +6,6 @@ import locale
 import os
 import re
 import resource
-import shlex
 import shutil
 import signal
 import stat
@@ -18,15 +17,15 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
+from noria.workflows.jail.environment import NOT_FOUND, shared_variables
+from noria.workflows.jail.false_paths import OUTSIDE, has_moved_files, with_false_paths
 from noria.workflows.jail.links import ProjectLinks
-from noria.workflows.jail.orders import R_LIBRARY, JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.orders import STATE, JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.jail.scratch import ScratchSpace
+from noria.workflows.jail.search_paths import clear_search_paths, lay_modules, lay_programs, used_modules
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
 
-STATE: Final = ".snakemake/noria"
-OUTSIDE: Final = ".noria-up-"
-"""Begins the name of a folder in which the jail keeps paths outside the project."""
 CLOCKED: Final = "/dev/shm"
 """Links here note that they were followed, which those on a disk with ``noatime`` do not."""
 SHOWN_MAX: Final = 5
@@ -37,21 +36,20 @@ LINGERS: Final = (
     f"noria: a process still ran {BACKGROUND_SECONDS} s after its rule, and is ended, so its files may be "
     "incomplete: let the rule `wait` for it, or stop it"
 )
-JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
-"""This Python runs a ``run:`` block, whose bytecode fits no other."""
-PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
-SEARCH_VARIABLE: Final = "SNAKEMAKE_PACKAGES"
-"""The Python that runs a script, and the folders in which it finds Snakemake after its own packages."""
-CONDA_CONFLICTS: Final = ("R_LIBS", "PYTHONPATH", "PERLLIB", "PERL5LIB")
-"""Snakemake removes these variables for a rule with a conda environment."""
-NOT_FOUND: Final = f"{STATE}/not-found"
-HANDLER_VARIABLE: Final = "BASH_FUNC_command_not_found_handle%%"
-HANDLER: Final = '() {{ echo "$1: command not found" >&2; echo "$1" >> {path}; return 127; }}'
-"""Bash goes on after a missing program in ``<(...)``, ``$(...)`` or a condition, so each one is noted."""
 LACKED: Final = (
     "it starts {names}, which its machine lacks: add that to the rule's conda: file and pass --sdm conda, or "
     "give all rules an environment with --noria-conda FILE. For a program from pip, use --noria-packages. If "
     "the rule asks about your own machine, as `conda env export` does, give it `localrule: True`"
+)
+OWN_BUILD: Final = (
+    "it starts your {names}, which jobs do not get: give --noria-conda an environment with it, or name its "
+    "package from pip in --noria-packages, or the file in --noria-files. To accept a miner's program of that "
+    "name, put your path or its folder in --noria-without. If the rule asks about your own machine, as "
+    "`conda env export` does, give it `localrule: True`"
+)
+UNSENT: Final = (
+    "it imports from {names}, which it does not get: add that to the rule's input or to --noria-files. If it "
+    "can do without, name that in --noria-without"
 )
 USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "
@@ -66,8 +64,8 @@ SETTINGS: Final = (
     "file in --noria-without"
 )
 DETOURED: Final = (
-    "it depends on where a link out of the project leads (see {names}), which differs on its machine: name "
-    "the link's target in the rule's input, or make the rule local"
+    "it shows the real path of a file outside the project (see {names}), which differs on its machine: make "
+    "the rule local, or pass --noria-any-paths if that text does not matter"
 )
 READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
 ABSENT: Final = (
@@ -91,19 +89,24 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     for name, path in moved:
         _put_back(name, path)
     _check_machine(order)
+    scratch = ScratchSpace(order["home"], os.readlink(order["mount"]))
     umask = os.umask(order["umask"])
     try:
-        return _run_in_project(order, steps)
+        scratch.prepare(order["real_home"])
+        return _run_in_project(order, steps, scratch)
+    except RuntimeError as error:
+        # On the user's machine, a failed job's scratch files would stay too.
+        vars(error)["scratch"] = scratch.left()
+        raise
     finally:
         os.umask(umask)
 
 
-def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
+def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpace) -> JobReport:
     products = [name for step in steps for name in step["products"]]
     texts = [text for step in steps for text in step["commands"]]
     texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
     links = ProjectLinks(order["links"], order["detours"])
-    scratch = ScratchSpace(order["home"], os.readlink(order["mount"]))
     stand_ins = StandIns(CLOCKED, STATE)
     made: dict[str, os.stat_result] = {}
 
@@ -111,7 +114,6 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         return scratch.names_of(links.names_of(places))
 
     try:
-        scratch.prepare(order["real_home"])
         for step in steps:
             _prepare(step)
         os.makedirs(order["side_folder"])
@@ -121,7 +123,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         links.lay_links()
         sent = versions(order["mount"])
         links.lay_detours()
-        if links.taken and any(map(READS_LINKS.search, texts)):
+        if links.taken and order["checks_paths"] and any(map(READS_LINKS.search, texts)):
             raise RuntimeError(DETOURED.format(names=some(links.taken)))
         # Simultaneous jobs can all append to a file only if each returns no more than its own end.
         starts = digests_of(
@@ -133,10 +135,9 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
         removed, remoded = stand_ins.altered()
         gone = names_of(removed) + [name for name in sent if not os.path.lexists(name)]
         made = statuses(name for name in products if name not in led)
-        if shown := links.shown_in(name for name, one in made.items() if stat.S_ISREG(one.st_mode)):
-            raise RuntimeError(DETOURED.format(names=some(shown)))
         new_links = {name: links.text_of(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
     finally:
+        clear_search_paths()
         stand_ins.remove()
         links.undo(products, [name for name, one in made.items() if stat.S_ISLNK(one.st_mode)])
     for name in new_links:
@@ -146,6 +147,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep]) -> JobReport:
     laid = [*names_of(stand_ins.folders), *order["links"], *order["detours"]]
     after = versions(order["mount"])
     changes = changes_of(sent, after, gone, laid, products)
+    _check_paths(order, [*made, *(name for name, size, _, _ in changes if size > 0)])
     times = {name: after[name][1] for name, size, _, _ in changes if size >= 0}
     times |= {name: one.st_mtime_ns for name, one in made.items() if name not in products}
     return {
@@ -166,12 +168,14 @@ def _lay_stand_ins(order: JobOrder, stand_ins: StandIns, links: ProjectLinks, sc
     settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
     growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
     stand_ins.lay(listing + at_home + settings, growing)
+    lay_modules(order["modules"])
     scratch.watch()
 
 
 def _run_watched(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
-    base = _variables(order)
+    base = shared_variables(order)
+    base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
     earlier = _processes()
     try:
         # On a disk that cannot tell, the job must be repeated in any case.
@@ -193,10 +197,13 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
         "folders": names_of(stand_ins.entered()),
         "programs": sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
+    own = {name: f"{folder}/{name}" for folder, names, _ in order["programs"] for name in names}
     reasons = {
         SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
         USED: missed["files"],
         ENTERED: missed["folders"],
+        UNSENT: used_modules(order["modules"]),
+        OWN_BUILD: [own[name] for name in missed["programs"] if name in own],
         LACKED: missed["programs"],
     }
     texts = [text.format(names=some(names)) for text, names in reasons.items() if names]
@@ -214,6 +221,15 @@ def some(names: list[str]) -> str:
     """Name the first of some paths."""
     more = f" and {len(names) - SHOWN_MAX:,} more" if len(names) > SHOWN_MAX else ""
     return ", ".join(map(repr, names[:SHOWN_MAX])) + more
+
+
+def _check_paths(order: JobOrder, written: list[str]) -> None:
+    """Fail if a written file shows a path that is the jail's alone. Logs differ between runs in any case."""
+    if order["checks_paths"] and (order["detours"] or has_moved_files()):
+        logs = {name for layer in order["layers"] for step in layer for name in step["logs"]}
+        files = (name for name in written if os.path.isfile(name) and not os.path.islink(name))
+        if shown := with_false_paths(name for name in files if name not in logs):
+            raise RuntimeError(DETOURED.format(names=some(shown)))
 
 
 def _hold_place(link: str) -> None:
@@ -259,44 +275,6 @@ def _prepare(step: RuleStep) -> None:
         os.utime(name, ns=(time_ns, time_ns))
     for name in step["pipes"]:
         os.mkfifo(name)
-
-
-def _variables(order: JobOrder) -> dict[str, str]:
-    """Return the variables that all steps share."""
-    variables = dict(os.environ)
-    # Snakemake leaves the seed to the user. In contrast, a conda environment's variables replace the user's.
-    variables.pop("PYTHONHASHSEED", None)
-    # Without a zone, R looks for the machine's, and warns.
-    variables = {"TZ": "UTC"} | order["variables"] | variables
-    if own := order["own_packages"]:
-        _prepend(variables, "PYTHONPATH", f"{own}/site-packages")
-        if not order["has_conda"]:
-            _prepend(variables, "PATH", f"{own}/bin")
-    if base := order["user_base"]:
-        # Unlike PYTHONPATH, this reaches only the environment's version of Python, and rules do not set it.
-        variables["PYTHONUSERBASE"] = os.path.abspath(base)
-        variables.pop("PYTHONNOUSERSITE", None)
-        _prepend(variables, "PATH", f"{base}/bin")
-        # R searches this after the libraries that a rule sets, and before the environment's.
-        _prepend(variables, "R_LIBS_SITE", f"{base}/{R_LIBRARY}")
-    variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
-    variables[PYTHON_VARIABLE] = sys.executable
-    variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
-    variables[JAIL_PYTHON_VARIABLE] = sys.executable
-    if order["has_conda"]:
-        for name in CONDA_CONFLICTS:
-            variables.pop(name, None)
-        python = os.path.join(variables["CONDA_PREFIX"], "bin", "python")
-        if os.access(python, os.X_OK):
-            variables[PYTHON_VARIABLE] = python
-            variables[JAIL_PYTHON_VARIABLE] = python if order["has_snakemake"] else sys.executable
-    for folder in reversed(order["python_path"]):
-        _prepend(variables, "PYTHONPATH", folder)
-    return variables
-
-
-def _prepend(variables: dict[str, str], name: str, folder: str) -> None:
-    variables[name] = ":".join(filter(None, [os.path.abspath(folder), variables.get(name)]))
 
 
 def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure]]:

@@ -6,7 +6,6 @@ place that ends with its real target. A job fails if it shows the difference.
 
 from __future__ import annotations
 
-import mmap
 import os
 import re
 from collections.abc import Iterable
@@ -54,10 +53,6 @@ class ProjectLinks:
                 self.taken.append(name)
             os.makedirs(os.path.realpath(os.path.dirname(name)), exist_ok=True)
             os.symlink(place, name)
-
-    def shown_in(self, paths: Iterable[str]) -> list[str]:
-        """Return those of some files that contain the name of a detour."""
-        return list(filter(_has_detour, paths)) if self._places else []
 
     def text_of(self, link: str) -> str:
         """Return the text that a new link would have on the user's machine."""
@@ -114,10 +109,3 @@ def _merge(copy: str, target: str) -> None:
         os.rmdir(copy)
     else:
         os.unlink(copy)
-
-
-def _has_detour(path: str) -> bool:
-    if not os.path.getsize(path):
-        return False
-    with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        return content.find(DETOURS.encode()) >= 0

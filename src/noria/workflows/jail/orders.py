@@ -13,6 +13,7 @@ UNLISTED = -2
 REMOVED = -3
 """The size in a report of a path that a job has removed. No listing has it."""
 
+STATE = ".snakemake/noria"
 R_LIBRARY = "lib/R/library"
 """The place of R's packages in the `user_base` of an order."""
 
@@ -20,6 +21,8 @@ Change: TypeAlias = tuple[str, int, int, str]
 """An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
+ProgramFolder: TypeAlias = tuple[str, list[str], bool]
+"""A folder with some of the user's programs, and whether they yield to those of a job's own packages."""
 
 
 class JobReport(TypedDict):
@@ -66,7 +69,7 @@ class RuleStep(TypedDict):
 
     It has one of `commands` for each repeat of a benchmark, and `scripts` holds the files that these start.
     Those that are cached sources have their modes and times in `sources`.
-    `products` are its outputs and logs, of which `touched` need not be written and `pipes` are no files.
+    `products` are its outputs and `logs`, of which `touched` need not be written and `pipes` are no files.
     A folder in `touched` ends with a slash. `shadow` is the rule's directive, and then it also has `inputs`.
     """
 
@@ -76,6 +79,7 @@ class RuleStep(TypedDict):
     sources: dict[str, tuple[int, int]]
     env: dict[str, str]
     products: list[str]
+    logs: list[str]
     touched: list[str]
     pipes: list[str]
     shadow: str
@@ -105,12 +109,17 @@ class JobOrder(TypedDict):
         The names and sizes of the user's files of settings, from the home folder.
     variables, python_path
         The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
+    programs, modules
+        Those of the user that get stand-ins on the search paths. A module's path has its stand-in as the key.
+    checks_paths
+        Whether the job fails if it shows the path at which a jail keeps an outside file.
     expected
         Paths outside the project that the steps name, and that the user's machine has.
     collation
         The locale by which the user's programs sort; empty if they sort by code points.
-    has_conda, has_snakemake
-        Whether the call has a conda environment, and whether the user's Snakemake runs from that.
+    has_conda, is_conda_chosen, has_snakemake
+        Whether the call has a conda environment, whether a rule or a setting names that, and whether the
+        user's Snakemake runs from it.
     user_base, own_packages
         The folders with the carried packages of that environment, and of the one that runs Snakemake, if any.
     """
@@ -127,10 +136,14 @@ class JobOrder(TypedDict):
     settings: dict[str, int]
     variables: dict[str, str]
     python_path: list[str]
+    programs: list[ProgramFolder]
+    modules: dict[str, str]
+    checks_paths: bool
     umask: int
     expected: list[str]
     collation: str
     has_conda: bool
+    is_conda_chosen: bool
     has_snakemake: bool
     user_base: str
     own_packages: str

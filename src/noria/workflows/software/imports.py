@@ -21,7 +21,7 @@ IMPORT: Final = re.compile(
     r"""(?:^|;|-c +["'])[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import[ \t]+\(?((?<=\()[\w\s,]*|[\w., \t]*)""",
     re.MULTILINE,
 )
-LOOKUP: Final = re.compile(r"""(?:import_module|find_spec|__import__)\(\s*["']([\w.]+)""")
+LOOKUP: Final = re.compile(r"""(?:import_module|find_spec|__import__)\(\s*f?["']([\w.]+)""")
 COMMENT: Final = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 
 

@@ -46,7 +46,7 @@ def added_folders() -> list[Path]:
 
 
 def add_outside_modules(named: NamedPaths, code: Collection[Path], names: Collection[str]) -> None:
-    """Give a job the modules of the added folders outside the project, where no stand-in shows a lack.
+    """Give a job the modules of the added folders outside the project.
 
     It reaches the files in `code`, and imports the top-level `names`.
     """
@@ -75,9 +75,14 @@ def modules_in(folders: Iterable[Path], names: Collection[str]) -> set[str]:
     for folder, name in ((folder, name) for folder in folders for name in names if name != "noria"):
         paths += filter(Path.is_file, [folder / f"{name}.py", *_compiled(folder, name)])
         # Python prefers any other module to a folder without this file, such as one of data named csv.
-        if (folder / name / "__init__.py").exists() or ((folder / name).is_dir() and not _is_taken(name)):
+        if (folder / name / "__init__.py").exists() or ((folder / name).is_dir() and not is_taken(name)):
             paths.append(folder / name)
     return set(map(normal_name, paths))
+
+
+def is_taken(name: str) -> bool:
+    """Return whether a top-level module is installed, and so precedes a folder without ``__init__.py``."""
+    return name in sys.stdlib_module_names or bool(providers(name))
 
 
 def is_installed(path: str) -> bool:
@@ -89,10 +94,6 @@ def is_installed(path: str) -> bool:
 def _compiled(folder: Path, name: str) -> list[Path]:
     endings = *EXTENSION_SUFFIXES, ".pyc"
     return [*filter(os.path.isfile, (folder / (name + ending) for ending in endings))]
-
-
-def _is_taken(name: str) -> bool:
-    return name in sys.stdlib_module_names or bool(providers(name))
 
 
 def _existing(entries: Iterable[str]) -> list[str]:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import os
-import shutil
-import sys
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.files.inputs import CODE_SUFFIXES, read_code
 from noria.workflows.software.imports import files_imported_in, names_imported_in, reached_code
 from noria.workflows.software.packages import tracked_code
@@ -68,14 +65,3 @@ class UserSession:
         names = names_imported_in(codes) | self._imported
         unsent = {name: value for name, value in variables.items() if name not in self._declared}
         return JobSession(unsent, home_settings(self._without, codes), names, list(reached))
-
-
-@cache
-def own_build_of(word: str) -> str:
-    """Return the path of the user's own program of some name, which a job without an environment lacks."""
-    found = shutil.which(word) if "/" not in word and word.isprintable() and len(word) < 256 else None
-    # The packages beside Snakemake reach jobs in another way.
-    if not found or TAKEN.match(found) or TAKEN_IN_JAIL.match(found) or found.startswith(f"{sys.prefix}/"):
-        return ""
-    system = shutil.which(word, path=os.defpath)
-    return "" if system and Path(system).samefile(found) else found

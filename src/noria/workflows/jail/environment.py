@@ -1,0 +1,62 @@
+"""Sets the variables that all steps of a job share."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from typing import Final
+
+from noria.workflows.jail.orders import R_LIBRARY, STATE, JobOrder
+
+JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
+"""This Python runs a ``run:`` block, whose bytecode fits no other."""
+PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
+SEARCH_VARIABLE: Final = "SNAKEMAKE_PACKAGES"
+"""The Python that runs a script, and the folders in which it finds Snakemake after its own packages."""
+CONDA_CONFLICTS: Final = ("R_LIBS", "PYTHONPATH", "PERLLIB", "PERL5LIB")
+"""Snakemake removes these variables for a rule with a conda environment."""
+NOT_FOUND: Final = f"{STATE}/not-found"
+"""The file in which the steps note each program that they have lacked."""
+HANDLER_VARIABLE: Final = "BASH_FUNC_command_not_found_handle%%"
+HANDLER: Final = '() {{ echo "$1: command not found" >&2; echo "$1" >> {path}; return 127; }}'
+"""Bash goes on after a missing program in ``<(...)``, ``$(...)`` or a condition, so each one is noted."""
+
+
+def shared_variables(order: JobOrder) -> dict[str, str]:
+    """Return the variables that all steps share."""
+    variables = dict(os.environ)
+    # Snakemake leaves the seed to the user. In contrast, a conda environment's variables replace the user's.
+    variables.pop("PYTHONHASHSEED", None)
+    # Without a zone, R looks for the machine's, and warns.
+    variables = {"TZ": "UTC"} | order["variables"] | variables
+    if own := order["own_packages"]:
+        _prepend(variables, "PYTHONPATH", f"{own}/site-packages")
+        if not order["has_conda"]:
+            _prepend(variables, "PATH", f"{own}/bin")
+    if base := order["user_base"]:
+        # Unlike PYTHONPATH, this reaches only the environment's version of Python, and rules do not set it.
+        variables["PYTHONUSERBASE"] = os.path.abspath(base)
+        variables.pop("PYTHONNOUSERSITE", None)
+        _prepend(variables, "PATH", f"{base}/bin")
+        # R searches this after the libraries that a rule sets, and before the environment's.
+        _prepend(variables, "R_LIBS_SITE", f"{base}/{R_LIBRARY}")
+    variables[SEARCH_VARIABLE] = variables.get("PYTHONPATH", "")
+    variables[PYTHON_VARIABLE] = sys.executable
+    variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
+    variables[JAIL_PYTHON_VARIABLE] = sys.executable
+    if order["has_conda"]:
+        for name in CONDA_CONFLICTS:
+            variables.pop(name, None)
+        python = os.path.join(variables["CONDA_PREFIX"], "bin", "python")
+        # An environment that is merely on the user's path does not run scripts.
+        if os.access(python, os.X_OK) and (order["is_conda_chosen"] or order["has_snakemake"]):
+            variables[PYTHON_VARIABLE] = python
+            variables[JAIL_PYTHON_VARIABLE] = python if order["has_snakemake"] else sys.executable
+    for folder in reversed(order["python_path"]):
+        _prepend(variables, "PYTHONPATH", folder)
+    return variables
+
+
+def _prepend(variables: dict[str, str], name: str, folder: str) -> None:
+    variables[name] = ":".join(filter(None, [os.path.abspath(folder), variables.get(name)]))

@@ -1,0 +1,145 @@
+"""A job that would find another program or module than on the user's machine fails."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from noria.workflows.errors import RuleRefused
+from noria.workflows.software import unsent_modules
+from noria.workflows.software.programs import UserPrograms
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, PATH, project_with, snakemake
+
+PROGRAMS = """
+    rule piped:
+        output: "piped"
+        shell: "(echo abc | rev || true) > {output}"
+    rule probed:
+        output: "probed"
+        run: shell("python3 probe.py > {output}")
+    rule only_named:
+        output: "only_named"
+        shell: "echo rev > {output}"
+    rule accepted:
+        output: "accepted"
+        shell: "seq 2 | tac > {output}"
+    rule sent:
+        output: "sent"
+        shell: "own-copy > {output}"
+"""
+PROBE = "import os, shutil\nprint(os.system('fast-sum') if shutil.which('fast-sum') else 'slow')"
+MODULES = """
+    import sys
+    sys.path.insert(0, os.path.abspath("../.."))
+    wildcard_constraints: name="[^-]+"
+    rule script:
+        output: "script-{name}"
+        script: "choose.py"
+    rule block:
+        output: "block-{name}"
+        run:
+            import choice
+            Path(output[0]).write_text(choice.of(wildcards.name))
+    rule shell:
+        output: "shell-{name}"
+        shell: "python3 -c 'import choice, sys; print(choice.of(sys.argv[1]))' {wildcards.name} > {output}"
+    rule shared:
+        output: "shared"
+        run:
+            import scripts.near
+            Path(output[0]).write_text(scripts.near.X)
+    rule enclosing:
+        output: "enclosing"
+        script: "within.py"
+"""
+CHOICE = """
+import importlib
+def of(name):
+    try:
+        return importlib.import_module(name).X
+    except BaseException:
+        return "fallback"
+"""
+MODULE_FILES = {
+    "choice.py": CHOICE,
+    "choose.py": "import choice\nopen(snakemake.output[0], 'w').write(choice.of(snakemake.wildcards.name))",
+    "within.py": "import choice, study\nopen('enclosing', 'w').write(choice.of('study.se' + 'cond'))",
+    "scripts/near.py": "X = 'near'",
+    "../__init__.py": "",
+    "../second.py": "X = 'second'",
+    "../../plain.py": "X = 'plain'",
+    "../../given.py": "X = 'given'",
+    "../../package/__init__.py": "X = 'package'",
+    "../../spread/part.py": "X = 'part'",
+    "../../scripts/far.py": "X = 'far'",
+    "../../../loose/on_path.py": "X = 'on path'",
+}
+
+
+def _programs(*paths: Path) -> None:
+    for path in paths:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("#!/bin/sh\necho own\n")
+        path.chmod(0o755)
+
+
+def test_a_rule_that_starts_one_of_the_users_programs_fails(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, PROGRAMS, {"probe.py": PROBE})
+    own = tmp_path / "own $tools"
+    _programs(*(own / name for name in ("rev", "fast-sum", "tac", "own-copy")))
+    options = f"--noria-without={own}/tac", f"--noria-files={own}/own-copy", "--keep-going"
+    rules = "piped", "probed", "only_named", "accepted", "sent"
+    done = snakemake(folder, *rules, *IN_JAIL, *options, PATH=f"{own}:{PATH}")
+    assert f"piped failed on Noria: it starts your '{own}/rev'" in done.stdout, done.stdout
+    assert f"probed failed on Noria: it starts your '{own}/fast-sum'" in done.stdout
+    assert [(folder / name).read_text() for name in rules[2:]] == ["rev\n", "2\n1\n", "own\n"]
+
+
+def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, monkeypatch):
+    first, prefix = tmp_path / "first", tmp_path / "env"
+    _programs(first / "both", first / "bash", prefix / "bin/both", prefix / "bin/tool")
+    (first / "ls").symlink_to("/bin/ls")
+    (first / "python").symlink_to(sys.executable)
+    (first / "notes").touch()
+    monkeypatch.setenv("PATH", f"{first}:{prefix}/bin:{os.defpath}")
+    monkeypatch.setenv("CONDA_PREFIX", str(prefix))
+    programs = UserPrograms([], has_chosen=False)
+    in_prefix = [(str(first), ["both"], False), (f"{prefix}/bin", ["tool"], True)]
+    assert programs.of_job(prefix, is_stated=False) == in_prefix
+    assert programs.of_job(None, is_stated=True) == [(str(first), ["both"], True)]
+    assert UserPrograms([str(first)], has_chosen=True).of_job(None, is_stated=False) == []
+
+
+@pytest.mark.long
+def test_a_computed_import_of_an_unsent_module_has_no_fallback(tmp_path):
+    require_jail()
+    top = tmp_path / "repository"
+    folder = project_with(top / "study", MODULES, MODULE_FILES)
+    subprocess.run("git init -q && git add study/project", shell=True, cwd=top, check=True, timeout=60)
+    unsent = {
+        "script-plain": top / "plain.py",
+        "block-package": top / "package",
+        "script-spread.part": top / "spread",
+        "shell-on_path": tmp_path / "loose/on_path.py",
+    }
+    results = {"block-given": "given", "script-absent": "fallback", "shared": "near"}
+    options = *IN_JAIL, "--keep-going", "--noria-files=../../given.py"
+    done = snakemake(folder, *unsent, *results, "enclosing", *options, PYTHONPATH=f"{tmp_path}/loose")
+    for name, path in unsent.items():
+        assert f"failed on Noria: it imports from '{path}'" in done.stdout, done.stdout
+        assert not (folder / name).exists()
+    assert f"enclosing failed on Noria: it uses '{top}/study/second.py'" in done.stdout, done.stdout
+    assert {name: (folder / name).read_text() for name in results} == results
+
+
+def test_a_crowded_folder_on_the_search_path_is_refused(tmp_path, monkeypatch):
+    monkeypatch.chdir(project_with(tmp_path, "", {f"../many/m{n}.py": "" for n in range(3)}))
+    monkeypatch.setattr(unsent_modules, "MODULES_MAX", 2)
+    many = tmp_path / "many"
+    with pytest.raises(RuleRefused, match="--noria-without"):
+        unsent_modules.module_stand_ins([many], set(), [], [])
+    assert unsent_modules.module_stand_ins([many], set(), ["../many"], []) == {}
