@@ -4,6 +4,7 @@ import bz2
 import gzip
 import io
 import lzma
+import os
 import random
 import tempfile
 import zipfile
@@ -16,19 +17,26 @@ from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
 
 RULES = """
+    FAR = config["far"]
     rule packed:
         input: "linked"
         output: "packed.gz"
         shell: "realpath {input} | gzip > {output}"
     rule beside:
-        input: config["far"]
+        input: FAR + "/a"
         output: touch("out/done")
-        shell: "realpath {input} > out/origin.txt"
+        shell: "realpath --relative-to=. {input} > out/origin.txt"
     rule logged:
-        input: "linked", config["far"]
+        input: FAR + "/a"
         output: "logged.gz"
         log: "logged.log"
-        shell: "realpath {input} > {log}; cat {input} | gzip > {output}"
+        shell: "realpath {input} | tee .history > {log}; gzip < {input} > {output}"
+    rule links:
+        input: FAR + "/a", "logged.gz"
+        output: "out/relative", "out/absolute", FAR + "/back"
+        shell:
+            "ln -sr {input[0]} {output[0]}; ln -s $(realpath {input[0]}) {output[1]};"
+            "ln -sr {input[1]} {output[2]}"
 """
 FALSE = b"/study/.snakemake/noria-detour/0/raw/a.fq"
 
@@ -51,20 +59,30 @@ def _is_found(tmp_path: Path, content: bytes) -> bool:
     return bool(false_paths.with_false_paths([str(tmp_path / "result")]))
 
 
+@pytest.mark.long
 def test_a_rule_that_writes_such_a_path_fails_until_the_user_accepts_it(tmp_path):
     require_jail()
     folder = project_with(tmp_path, RULES, {"../raw": "raw\n"})
-    (folder / "linked").symlink_to(tmp_path / "raw")
-    # No folder that a jail could mirror holds both this file and the project.
+    # No folder that a jail could mirror holds both this one and the project.
     with tempfile.TemporaryDirectory(dir="/tmp") as far:
         Path(far, "a").write_text("far\n")
-        words = "packed", "beside", "logged", *IN_JAIL, "--keep-going", "--config", f"far={far}/a"
-        done = snakemake(folder, *words)
-        for name in "packed.gz", "out/origin.txt":
-            assert f"the real path of a file outside the project (see '{name}')" in done.stdout, done.stdout
-        assert gzip.decompress((folder / "logged.gz").read_bytes()) == b"raw\nfar\n"
-        done = snakemake(folder, *words, "--noria-any-paths")
+        options = *IN_JAIL, "--keep-going", "--config", f"far={far}"
+        done = snakemake(folder, "beside", "links", *options)
+        assert "a file outside the project (see 'out/origin.txt')" in done.stdout, done.stdout
+        assert (folder / "out/absolute").is_symlink(), done.stdout
+        assert (folder / "out/absolute").readlink() == Path(far, "a")
+        assert str((folder / "out/relative").readlink()) == os.path.relpath(f"{far}/a", folder / "out")
+        assert str(Path(far, "back").readlink()) == os.path.relpath(folder / "logged.gz", far)
+
+        (folder / "linked").symlink_to(tmp_path / "raw")
+        done = snakemake(folder, "packed", *options)
+        assert "a file outside the project (see 'packed.gz')" in done.stdout, done.stdout
+        done = snakemake(folder, "packed", "beside", *options, "--noria-any-paths")
     assert done.returncode == 0, done.stdout
+
+
+def test_a_path_in_an_array_of_strings_is_found(tmp_path):
+    assert _is_found(tmp_path, _zipped(FALSE.decode().encode("utf-32-le")))
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress, _in_members, bz2.compress, lzma.compress, _zipped])

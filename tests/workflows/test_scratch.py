@@ -34,11 +34,17 @@ FAILING = """
         shell: "echo 1 > ~/first"
     rule breaks:
         output: "broken"
-        shell: "test ! -e ~/half; echo 1 > ~/half; exit 3"
+        shell: "mkdir ~/work; echo 1 > ~/half; exit 3"
+    rule collides:
+        output: touch("collided")
+        shell: "mkdir ~/work"
+    rule counts:
+        output: "counted"
+        retries: 1
+        shell: "echo >> ~/tries; test $(stat -c %s ~/tries) = 2; touch {output}"
     rule edits:
         input: "left"
         output: touch("edited")
-        retries: 1
         shell: "test ! -e ~/first || sed -i s/1/2/ ~/first"
     rule reads:
         output: "read"
@@ -113,11 +119,15 @@ def test_the_scratch_files_of_a_failed_job_count_too(tmp_path):
     require_jail()
     folder = project_with(tmp_path, FAILING, {"../home/other": ""})
     home = tmp_path / "home"
-    done = snakemake(folder, "breaks", "edits", *IN_JAIL, "--keep-going", HOME=str(home))
-    assert done.stdout.count(f"edits failed on Noria: it uses '{home}/first'") == 2, done.stdout
-    done = snakemake(folder, "reads", *IN_JAIL, HOME=str(home))
+    edit = f"edits failed on Noria: it uses '{home}/first'"
+    done = snakemake(folder, "breaks", "edits", "counts", *IN_JAIL, "--keep-going", HOME=str(home))
+    assert edit in done.stdout, done.stdout
+    assert (folder / "counted").exists(), done.stdout
+    done = snakemake(folder, "reads", "edits", "collides", *IN_JAIL, "--keep-going", HOME=str(home))
+    assert edit in done.stdout, done.stdout
     assert f"reads failed on Noria: it uses '{home}/half', which an earlier job has left" in done.stdout
-    # The job itself starts anew, since nobody could delete its files.
+    assert f"An earlier job has left '{home}/work' in its scratch space" in done.stdout
+    # In another run, the job itself starts anew, since nobody could delete its files.
     assert "exited with status 3" in snakemake(folder, "breaks", *IN_JAIL, HOME=str(home)).stdout
 
 

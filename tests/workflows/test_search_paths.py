@@ -1,14 +1,17 @@
 """A job that would find another program or module than on the user's machine fails."""
 
 import os
+import site
 import subprocess
 import sys
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 
 from noria.workflows.errors import RuleRefused
 from noria.workflows.software import unsent_modules
+from noria.workflows.software.likely_folders import likely_folders
 from noria.workflows.software.programs import UserPrograms
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, PATH, project_with, snakemake
@@ -46,6 +49,9 @@ MODULES = """
     rule shell:
         output: "shell-{name}"
         shell: "python3 -c 'import choice, sys; print(choice.of(sys.argv[1]))' {wildcards.name} > {output}"
+    rule extends:
+        output: "extends-{name}"
+        shell: "python3 extends.py {wildcards.name} > {output}"
     rule shared:
         output: "shared"
         run:
@@ -67,6 +73,18 @@ MODULE_FILES = {
     "choice.py": CHOICE,
     "choose.py": "import choice\nopen(snakemake.output[0], 'w').write(choice.of(snakemake.wildcards.name))",
     "within.py": "import choice, study\nopen('enclosing', 'w').write(choice.of('study.se' + 'cond'))",
+    "extends.py": dedent("""
+        import choice, sys
+        sys.path.append("../..")
+        try:
+            from literal import X
+        except ImportError:
+            X = "fallback"
+        print(X, choice.of(sys.argv[1]), end="")
+    """),
+    "../../literal.py": "X = 'literal'",
+    "../../computed.py": "X = 'computed'",
+    "../../org/notes.txt": "",
     "scripts/near.py": "X = 'near'",
     "../__init__.py": "",
     "../second.py": "X = 'second'",
@@ -103,15 +121,31 @@ def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, 
     first, prefix = tmp_path / "first", tmp_path / "env"
     _programs(first / "both", first / "bash", prefix / "bin/both", prefix / "bin/tool")
     (first / "ls").symlink_to("/bin/ls")
-    (first / "python").symlink_to(sys.executable)
     (first / "notes").touch()
     monkeypatch.setenv("PATH", f"{first}:{prefix}/bin:{os.defpath}")
     monkeypatch.setenv("CONDA_PREFIX", str(prefix))
+    monkeypatch.chdir(tmp_path)
     programs = UserPrograms([], has_chosen=False)
-    in_prefix = [(str(first), ["both"], False), (f"{prefix}/bin", ["tool"], True)]
+    in_prefix = [(str(first), ["both"], "precedes"), (f"{prefix}/bin", ["tool"], "yields")]
     assert programs.of_job(prefix, is_stated=False) == in_prefix
-    assert programs.of_job(None, is_stated=True) == [(str(first), ["both"], True)]
-    assert UserPrograms([str(first)], has_chosen=True).of_job(None, is_stated=False) == []
+    assert programs.of_job(None, is_stated=True) == [(str(first), ["both"], "yields")]
+    assert UserPrograms([f"../{tmp_path.name}/first"], has_chosen=True).of_job(None, is_stated=False) == []
+
+
+def test_the_python_and_the_tools_of_another_environment_are_the_users_own(tmp_path, monkeypatch):
+    venv, links = tmp_path / "venv/bin", tmp_path / "user/bin"
+    _programs(venv / "tool", links / "installed")
+    (venv.parent / "pyvenv.cfg").touch()
+    (venv / "python").symlink_to(sys.executable)
+    (links / "tool").symlink_to(venv / "tool")
+    monkeypatch.setenv("PATH", f"{links}:{venv}")
+    monkeypatch.setattr(site, "ENABLE_USER_SITE", True)
+    monkeypatch.setattr(site, "USER_BASE", str(links.parent))
+    assert sorted(UserPrograms([], has_chosen=False).of_job(None, is_stated=False)) == [
+        (str(links), ["installed"], "yields"),
+        (str(links), ["tool"], "precedes"),
+        (str(venv), ["python"], "precedes"),
+    ]
 
 
 @pytest.mark.long
@@ -124,9 +158,11 @@ def test_a_computed_import_of_an_unsent_module_has_no_fallback(tmp_path):
         "script-plain": top / "plain.py",
         "block-package": top / "package",
         "script-spread.part": top / "spread",
+        "extends-computed": top / "computed.py",
         "shell-on_path": tmp_path / "loose/on_path.py",
     }
     results = {"block-given": "given", "script-absent": "fallback", "shared": "near"}
+    results["extends-absent"] = "literal fallback"
     options = *IN_JAIL, "--keep-going", "--noria-files=../../given.py"
     done = snakemake(folder, *unsent, *results, "enclosing", *options, PYTHONPATH=f"{tmp_path}/loose")
     for name, path in unsent.items():
@@ -141,5 +177,21 @@ def test_a_crowded_folder_on_the_search_path_is_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(unsent_modules, "MODULES_MAX", 2)
     many = tmp_path / "many"
     with pytest.raises(RuleRefused, match="--noria-without"):
-        unsent_modules.module_stand_ins([many], set(), [], [])
-    assert unsent_modules.module_stand_ins([many], set(), ["../many"], []) == {}
+        unsent_modules.UnsentModules(set(), [], []).add([many])
+    accepted = unsent_modules.UnsentModules(set(), ["../many"], [])
+    accepted.add([many])
+    assert accepted.places == {}
+
+
+@pytest.mark.parametrize(
+    ("code", "folders"),
+    [
+        ("print('..')  # sys.path", []),
+        ("sys.path.append(str(Path(__file__).parents[2] / 'lib'))", ["top", "top/lib"]),
+        ("sys.path.insert(0, '../..')", [".", "top"]),
+        ("PYTHONPATH=../../other python a.py", ["top"]),
+    ],
+)
+def test_code_that_extends_the_path_may_reach_the_top_of_its_repository(tmp_path, code, folders):
+    project = project_with(tmp_path / "top", "", {"../.git": "", "../lib/a.py": "", "../private/b.py": ""})
+    assert likely_folders(code, project, project) == {tmp_path / name for name in folders}

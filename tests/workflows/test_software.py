@@ -79,9 +79,27 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
     assert done.stdout.count(f"with the packages of {prefix}") == 1
 
 
-def _environment_with_tool(prefix: Path, channel: Channel, **more) -> None:
+@pytest.mark.parametrize("programs", [["tool"], pytest.param(["tool", "python"], marks=pytest.mark.long)])
+def test_snakemakes_python_keeps_its_packages_beside_a_later_environment(tmp_path, programs):
+    require_jail()
+    rule = (
+        """rule both:\n    output: "both"\n    shell: "(tool; python -c 'import iniconfig') > {output}"\n"""
+    )
+    files = {f"bin/{name}": f"#!/bin/sh\necho {name} of conda\n" for name in programs}
+    folder = project_with(tmp_path, rule, {f"../base/{name}": text for name, text in files.items()})
+    for name in files:
+        (tmp_path / "base" / name).chmod(0o755)
+    with Channel(tmp_path) as channel:
+        _environment_with_tool(tmp_path / "base", channel, files)
+        variables = {"PATH": f"{PATH}:{tmp_path}/base/bin", "NORIA_CONDA_CHANNELS": channel.option}
+        done = snakemake(folder, *IN_JAIL, **variables)
+    assert done.returncode == 0, done.stdout
+    assert (folder / "both").read_text() == "tool of conda\n"
+
+
+def _environment_with_tool(prefix: Path, channel: Channel, content=None, **more) -> None:
     (prefix / "conda-meta").mkdir(parents=True)
-    path, _, sha256 = channel.add("tool", "1.0").removeprefix("tiny").partition("#")
+    path, _, sha256 = channel.add("tool", "1.0", files=content).removeprefix("tiny").partition("#")
     channel.add("tool", "2.0")
     record = {"url": channel.url + path, "sha256": sha256} | more
     (prefix / "conda-meta/tool.json").write_text(json.dumps(record))

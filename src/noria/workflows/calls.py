@@ -26,9 +26,14 @@ from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.search_path import add_outside_modules, added_folders, modules_in
+from noria.workflows.software.search_path import (
+    add_likely_modules,
+    add_outside_modules,
+    added_folders,
+    modules_in,
+)
 from noria.workflows.software.session import UserSession
-from noria.workflows.software.unsent_modules import module_stand_ins, with_stand_ins
+from noria.workflows.software.unsent_modules import UnsentModules, with_stand_ins
 from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import output_name, plan_step
 
@@ -101,7 +106,9 @@ class CallPlanner:
         stated = environments.pop()
         environment = stated or common
         base = environment.carried(is_local=self._is_local) if environment else None
-        own = self._packed(packages) if _needs_own_packages(members, stated, common) else None
+        is_chosen = bool(stated or self._settings.conda)
+        needs_own = _needs_own_packages(members, environment, is_stated=bool(stated), is_chosen=is_chosen)
+        own = self._packed(packages) if needs_own else None
         carried = [one for one in (base, own) if one]
         for one in members:
             # The record of the outputs must not show an edit that is made while the job runs.
@@ -128,7 +135,12 @@ class CallPlanner:
         if is_python:
             add_outside_modules(named, session.code, session.imports)
             searched = [*searched, *added_folders(), self._first_folder]
+        add_likely_modules(named, session.code, session.likely)
         files = self.chooser.choose(job, named, inputs, products, carried)
+        unsent = UnsentModules(session.imports, [*files.sent, *self._without], files.listed)
+        unsent.add(searched)
+        python_path = [] if stated else with_stand_ins(map(str, self._session.python_path))
+        python_path += unsent.add_likely(folder for folder in session.likely if folder not in searched)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
@@ -142,15 +154,15 @@ class CallPlanner:
             real_home=str(Path.home().resolve()),
             settings=session.settings,
             variables=session.variables,
-            python_path=[] if stated else with_stand_ins(map(str, self._session.python_path)),
+            python_path=python_path,
             programs=self._programs.of_job(environment and environment.prefix, is_stated=bool(stated)),
-            modules=module_stand_ins(searched, session.imports, [*files.sent, *self._without], files.listed),
+            modules=unsent.places,
             checks_paths=not self._settings.any_paths,
             umask=self._session.umask,
             expected=files.expected,
             collation=self._session.collation,
             has_conda=environment is not None,
-            is_conda_chosen=bool(stated or self._settings.conda),
+            is_conda_chosen=is_chosen,
             has_snakemake=bool(environment and environment.has_snakemake),
             user_base=str(base.folder) if base else "",
             own_packages=str(own.folder) if own else "",
@@ -166,9 +178,11 @@ class CallPlanner:
 
 
 def _needs_own_packages(
-    members: list[Any], stated: JobEnvironment | None, common: JobEnvironment | None
+    members: list[Any], environment: JobEnvironment | None, *, is_stated: bool, is_chosen: bool
 ) -> bool:
     """Return whether a job may use the jail's Python, and so the packages beside Snakemake."""
-    if stated:
+    if environment is None:
+        return True
+    if is_stated:
         return any(one.is_run for one in members)
-    return not common or not (common.has_snakemake or all(one.is_shell for one in members))
+    return not environment.has_snakemake and not (is_chosen and all(one.is_shell for one in members))

@@ -98,6 +98,10 @@ NOT_KEPT: Final = (
     "it uses {names}, which an earlier job has left in its machine's scratch space: declare that as an "
     "output. If jobs can miss it, as they can a cache, name it in --noria-without"
 )
+IN_THE_WAY: Final = (
+    "An earlier job has left {names} in its scratch space, so later jobs see that too. To hide it from "
+    "them, name it in --noria-without"
+)
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
     "{rule} may look into {names}, so it runs again and is shown all names there. If those do not matter, "
@@ -125,11 +129,11 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         """The activated environment for each rule that has missed one of its programs."""
         declared = {*self._secrets, *locale_variables()}
         shared = listed(workflow.executor_settings.files)
-        without = {
+        self._without = {
             normal_name(Path(name).expanduser()) for name in listed(workflow.executor_settings.without)
         }
-        self._undeclared = UndeclaredFiles(without)
-        self._planner = CallPlanner(self.dag, declared, shared, without, self._undeclared)
+        self._undeclared = UndeclaredFiles(self._without)
+        self._planner = CallPlanner(self.dag, declared, shared, self._without, self._undeclared)
         self._run: OpenRun | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
         self._reporter = ThreadPoolExecutor(1, "noria-rules")
@@ -232,7 +236,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _activate(self, job: Any, call: JobCall, programs: list[str]) -> bool:
         """Give a rule the activated environment if that has a program that it lacked. Return whether so."""
-        if call.order["has_conda"] or (prefix := activated_with(programs)) is None:
+        prefix = None if call.order["has_conda"] else activated_with(programs)
+        if prefix is None or normal_name(prefix / "bin") in self._without:
             return False
         self._warn_once(str(prefix), ACTIVATED.format(names=some(programs), prefix=prefix))
         try:
@@ -273,7 +278,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             show("\n".join(shown))
         if error is not None:
             reason = f"{info.job.name} failed on Noria: {self._reason_of(error)}"
-            note_scratch(self._undeclared, left_by(error), call.first_product)
+            hints += self._note_debris(call, error, "\n".join([*lines, *ends]))
             self._fail(info, "\n".join([reason, *ends, *side_logs(error, members), *hints]))
             return
         try:
@@ -285,6 +290,15 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             self.report_job_success(info)
         finally:
             shutil.rmtree(call.order["side_folder"], ignore_errors=True)
+
+    def _note_debris(self, call: JobCall, error: BaseException, printed: str) -> list[str]:
+        """Record a failed job's scratch files. Return a hint if it has `printed` the names of other jobs'."""
+        shown = (name for name, _, _, _ in call.order["listing"] if self._undeclared.is_scratch(name))
+        met = [key_of(name) for name in shown if f"/{Path(name).name}" in printed]
+        # Its next run starts without its own files, but must still see those of others.
+        new = [change for change in left_by(error) if not self._undeclared.is_scratch(change[0])]
+        note_scratch(self._undeclared, new, call.first_product)
+        return [IN_THE_WAY.format(names=some(met))] if met else []
 
     def _reason_of(self, error: BaseException) -> str:
         """Say why a call has failed, and whether an earlier job has written the files that it has missed."""

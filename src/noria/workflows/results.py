@@ -34,7 +34,7 @@ ADVICE: Final[dict[type, str]] = {
 BUDGET: Final = "Set the run's budget with an option such as --noria-budget '500 NOR'"
 NO_MODULE: Final = (
     "A Python module is missing: install it beside Snakemake and name it in --noria-packages, or add it to "
-    "the conda environment if the rule has one. Put the folder of a loose module in PYTHONPATH"
+    "the conda environment if the rule has one. Name a loose module in --noria-files"
 )
 HINTS: Final = {
     "No module named": NO_MODULE,

@@ -96,7 +96,9 @@ class FileChooser:
     ) -> ChosenFiles:
         """Return the files of a job whose code has `named` some paths, or raise `RuleRefused`."""
         turn = self._undeclared.turn
-        self._undeclared.forget_scratch(products)
+        # A retry follows its failed attempt at once, so that the user could not have cleaned up.
+        if job.attempt == 1:
+            self._undeclared.forget_scratch(products)
         is_steady = self.files.is_steady
         editable = _editable_names(carried, is_steady)
         # Python lists the folders from which it imports, and each such listing would cost a repeat.

@@ -200,10 +200,7 @@ def note_scratch(record: UndeclaredFiles, left: list[Change], product: str) -> l
     new = {}
     for name, size, mode, _ in filter(_is_plausible, left[:LEFT_MAX]):
         if key_of(name).startswith("/"):
-            # A job that runs again starts without its own files, but must still see those of others.
-            earlier = record.get(name)
-            owner = earlier.product if earlier and earlier.product else product
-            new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=owner)
+            new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=product)
     record.note(new)
     return sorted(name for name in new if new[name].size >= 0 and record.holds(name))
 

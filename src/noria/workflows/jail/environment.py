@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import sys
 from typing import Final
 
@@ -14,8 +15,8 @@ JAIL_PYTHON_VARIABLE: Final = "SNAKEMAKE_BLOCK_PYTHON"
 PYTHON_VARIABLE: Final = "SNAKEMAKE_SCRIPT_PYTHON"
 SEARCH_VARIABLE: Final = "SNAKEMAKE_PACKAGES"
 """The Python that runs a script, and the folders in which it finds Snakemake after its own packages."""
-CONDA_CONFLICTS: Final = ("R_LIBS", "PYTHONPATH", "PERLLIB", "PERL5LIB")
-"""Snakemake removes these variables for a rule with a conda environment."""
+CONDA_CONFLICTS: Final = ("R_LIBS", "PERLLIB", "PERL5LIB")
+"""Snakemake removes these variables and ``PYTHONPATH`` for a rule with a conda environment."""
 NOT_FOUND: Final = f"{STATE}/not-found"
 """The file in which the steps note each program that they have lacked."""
 HANDLER_VARIABLE: Final = "BASH_FUNC_command_not_found_handle%%"
@@ -30,6 +31,7 @@ def shared_variables(order: JobOrder) -> dict[str, str]:
     variables.pop("PYTHONHASHSEED", None)
     # Without a zone, R looks for the machine's, and warns.
     variables = {"TZ": "UTC"} | order["variables"] | variables
+    python = shutil.which("python", path=f"{variables['CONDA_PREFIX']}/bin") if order["has_conda"] else None
     if own := order["own_packages"]:
         _prepend(variables, "PYTHONPATH", f"{own}/site-packages")
         if not order["has_conda"]:
@@ -45,14 +47,16 @@ def shared_variables(order: JobOrder) -> dict[str, str]:
     variables[PYTHON_VARIABLE] = sys.executable
     variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
     variables[JAIL_PYTHON_VARIABLE] = sys.executable
-    if order["has_conda"]:
-        for name in CONDA_CONFLICTS:
-            variables.pop(name, None)
-        python = os.path.join(variables["CONDA_PREFIX"], "bin", "python")
+    for name in CONDA_CONFLICTS if order["has_conda"] else ():
+        variables.pop(name, None)
+    if python:
+        # The jail's packages do not fit this one.
+        variables.pop("PYTHONPATH", None)
         # An environment that is merely on the user's path does not run scripts.
-        if os.access(python, os.X_OK) and (order["is_conda_chosen"] or order["has_snakemake"]):
+        if order["is_conda_chosen"] or order["has_snakemake"]:
             variables[PYTHON_VARIABLE] = python
-            variables[JAIL_PYTHON_VARIABLE] = python if order["has_snakemake"] else sys.executable
+        if order["has_snakemake"]:
+            variables[JAIL_PYTHON_VARIABLE] = python
     for folder in reversed(order["python_path"]):
         _prepend(variables, "PYTHONPATH", folder)
     return variables

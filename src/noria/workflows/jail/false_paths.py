@@ -6,26 +6,26 @@ resolves the link learns another path than on the user's machine, and may write 
 
 from __future__ import annotations
 
-import glob
 import gzip
 import os
 import zipfile
 from collections.abc import Iterable, Iterator
 from typing import IO, Any, Final
 
-from noria.workflows.jail.links import DETOURS
+from noria.workflows.jail.links import DETOURS, OUTSIDE
 
-OUTSIDE: Final = ".noria-up-"
-"""Begins the name of a folder in which the jail keeps paths outside the project."""
-MARKS: Final = (DETOURS.encode(), f"/{OUTSIDE}".encode())
+MARKS: Final = [text.encode(encoding) for text in (DETOURS, OUTSIDE) for encoding in ("utf-8", "utf-32-le")]
+"""NumPy stores strings in the second encoding."""
 BLOCK_BYTES: Final = 1 << 20
-UNPACKED_BYTES_MAX: Final = 256 << 20
-"""Gzip needs about a second for these. A larger file has its paths in a header, and the user pays to wait."""
+UNPACKED_BYTES_MAX: Final = 64 << 20
+"""A large file has its paths in a header. The user pays for the time: for bzip2, about ten seconds."""
 
 
 def has_moved_files() -> bool:
     """Return whether some outside files lie below the working folder, and not at their own paths."""
-    return not all(map(os.path.islink, glob.glob(f"{OUTSIDE}*")))
+    # The worker hides these names from Python's listings.
+    folders = (f"{OUTSIDE}{level}" for level in range(1, os.getcwd().count("/") + 1))
+    return any(os.path.isdir(folder) and not os.path.islink(folder) for folder in folders)
 
 
 def with_false_paths(names: Iterable[str]) -> list[str]:

@@ -18,8 +18,8 @@ from typing import Final, TypeAlias
 
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.jail.environment import NOT_FOUND, shared_variables
-from noria.workflows.jail.false_paths import OUTSIDE, has_moved_files, with_false_paths
-from noria.workflows.jail.links import ProjectLinks
+from noria.workflows.jail.false_paths import has_moved_files, with_false_paths
+from noria.workflows.jail.links import OUTSIDE, ProjectLinks
 from noria.workflows.jail.orders import STATE, JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.search_paths import clear_search_paths, lay_modules, lay_programs, used_modules
@@ -42,10 +42,11 @@ LACKED: Final = (
     "the rule asks about your own machine, as `conda env export` does, give it `localrule: True`"
 )
 OWN_BUILD: Final = (
-    "it starts your {names}, which jobs do not get: give --noria-conda an environment with it, or name its "
-    "package from pip in --noria-packages, or the file in --noria-files. To accept a miner's program of that "
-    "name, put your path or its folder in --noria-without. If the rule asks about your own machine, as "
-    "`conda env export` does, give it `localrule: True`"
+    "it starts your {names}, which jobs do not get: name it in --noria-files, or give --noria-conda an "
+    "environment with it. If it is Python or from pip, run Snakemake from the same environment, and name its "
+    "package in --noria-packages. To accept a miner's program instead, name yours or its folder in "
+    "--noria-without. If the rule asks about your machine, as `conda env export` does, give it "
+    "`localrule: True`"
 )
 UNSENT: Final = (
     "it imports from {names}, which it does not get: add that to the rule's input or to --noria-files. If it "
@@ -65,8 +66,9 @@ SETTINGS: Final = (
 )
 DETOURED: Final = (
     "it shows the real path of a file outside the project (see {names}), which differs on its machine: make "
-    "the rule local, or pass --noria-any-paths if that text does not matter"
+    "the rule local. If that text does not matter, declare the file as a log, or pass --noria-any-paths"
 )
+HIDDEN: Final = re.compile(r"(\A|/)\.(?!\./|noria-up-)")
 READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
 ABSENT: Final = (
     "it names {names}, which its machine lacks: add that to the rule's input or to --noria-files, ask the "
@@ -96,7 +98,8 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
         return _run_in_project(order, steps, scratch)
     except RuntimeError as error:
         # On the user's machine, a failed job's scratch files would stay too.
-        vars(error)["scratch"] = scratch.left()
+        with suppress(OSError):
+            vars(error)["scratch"] = scratch.left()
         raise
     finally:
         os.umask(umask)
@@ -147,7 +150,9 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
     laid = [*names_of(stand_ins.folders), *order["links"], *order["detours"]]
     after = versions(order["mount"])
     changes = changes_of(sent, after, gone, laid, products)
-    _check_paths(order, [*made, *(name for name, size, _, _ in changes if size > 0)])
+    # Hidden files do not return.
+    visible = (name for name, _, _, _ in changes if not HIDDEN.search(name))
+    _check_paths(order, [*made, *visible])
     times = {name: after[name][1] for name, size, _, _ in changes if size >= 0}
     times |= {name: one.st_mtime_ns for name, one in made.items() if name not in products}
     return {

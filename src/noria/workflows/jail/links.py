@@ -14,6 +14,9 @@ from typing import Final
 
 DETOURS: Final = ".snakemake/noria-detour"
 DETOUR_START: Final = re.compile(rf".*{DETOURS}/\d+")
+OUTSIDE: Final = ".noria-up-"
+"""Begins the name of a folder with outside paths. It stands for the folder so many levels above."""
+LEVEL: Final = re.compile(r"/\.noria-up-(\d+)(?=/|\Z)")
 
 
 class ProjectLinks:
@@ -58,10 +61,11 @@ class ProjectLinks:
         """Return the text that a new link would have on the user's machine."""
         text = os.readlink(link)
         parent = os.path.realpath(os.path.dirname(link))
-        if DETOURS not in parent and "noria-detour" not in text:
+        place = os.path.normpath(os.path.join(parent, text))
+        start, target = _users_path(parent), _users_path(place)
+        if os.path.normpath(os.path.join(start, text)) == target:
             return text
-        target = DETOUR_START.sub("", os.path.normpath(os.path.join(parent, text)))
-        return target if os.path.isabs(text) else os.path.relpath(target, DETOUR_START.sub("", parent))
+        return target if os.path.isabs(text) else os.path.relpath(target, start)
 
     def undo(self, products: list[str], new_links: Iterable[str]) -> None:
         """Put the sent files and the `products` where the worker expects them, so that these return."""
@@ -93,6 +97,13 @@ class ProjectLinks:
             if f"{real}/".startswith(f"{place}/"):
                 return os.path.abspath(name) + real.removeprefix(place)
         return real
+
+
+def _users_path(place: str) -> str:
+    """Return the path that a normal, absolute place has on the user's machine."""
+    if DETOURS in place:
+        return DETOUR_START.sub("", place)
+    return os.path.normpath(LEVEL.sub(lambda found: "/.." * int(found[1]), place))
 
 
 def _real(name: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias, TypedDict
+from typing import Literal, TypeAlias, TypedDict
 
 Listed: TypeAlias = tuple[str, int, int, int]
 """A path with its size, mode and time in ns. A folder has one of the two sizes below."""
@@ -21,8 +21,10 @@ Change: TypeAlias = tuple[str, int, int, str]
 """An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
-ProgramFolder: TypeAlias = tuple[str, list[str], bool]
-"""A folder with some of the user's programs, and whether they yield to those of a job's own packages."""
+ProgramRole: TypeAlias = Literal["yields", "precedes", "python"]
+"""Whether a program yields to those of a job's packages, precedes them, or does so as Snakemake's Python."""
+ProgramFolder: TypeAlias = tuple[str, list[str], ProgramRole]
+"""A folder with the names of those of the user's programs that have one role."""
 
 
 class JobReport(TypedDict):

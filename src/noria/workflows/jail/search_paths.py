@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from noria.workflows.jail.environment import PYTHON_VARIABLE, SEARCH_VARIABLE
 from noria.workflows.jail.orders import ProgramFolder
 
 SEARCHED: Final = "/dev/shm/.noria-search"
@@ -26,6 +27,11 @@ printf '%s\\n' "$name" >> {notes}
 exit 127
 """
 """The job may have the program at the user's path, among its files or from the machine's owner."""
+PYTHON: Final = f"""\
+#!/bin/sh
+PYTHONPATH="${{PYTHONPATH:+$PYTHONPATH:}}${SEARCH_VARIABLE}" exec "${PYTHON_VARIABLE}" "$@"
+"""
+"""Starts the jail's Python with the packages beside Snakemake, although a conda environment has another."""
 MODULE: Final = "raise SystemExit(1)\n"
 """Unlike an `ImportError`, this ends the job before it spends its time on a fallback."""
 
@@ -37,11 +43,12 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
     brought = [one for one in entries if one.startswith(("/packages/", "/noria/", f"{os.getcwd()}/"))]
     provided = _names_in(brought)
     os.makedirs(PROGRAMS, exist_ok=True)
-    for index, (folder, names, yields) in enumerate(folders):
+    for index, (folder, names, role) in enumerate(folders):
         script = Path(f"{SEARCHED}/program-{index}")
-        script.write_text(PROGRAM.format(folder=shlex.quote(folder), notes=shlex.quote(notes)))
+        failing = PROGRAM.format(folder=shlex.quote(folder), notes=shlex.quote(notes))
+        script.write_text(PYTHON if role == "python" else failing)
         script.chmod(0o755)
-        for name in set(names) - provided if yields else names:
+        for name in set(names) - provided if role == "yields" else names:
             os.symlink(script, f"{PROGRAMS}/{name}")
     return f"{PROGRAMS}:{search}" if folders else search
 

@@ -10,7 +10,8 @@ Flow: `environments` finds a job's conda environment. `created` and `activated` 
 exactly. Without one, `packages` follows the code's `imports` to the packages beside Snakemake, and `carried`
 packs those that miners cannot install, with the `r_packages` that conda lacks. `search_path`,
 `variables` and `settings` cover the rest of the user's `session`. The user's other `programs` and
-`unsent_modules` get stand-ins. `reruns` lets a changed environment rerun its rules.
+`unsent_modules` get stand-ins, also in the `likely_folders` of a script. `reruns` lets a changed environment
+rerun its rules.
 
 Invariants:
 

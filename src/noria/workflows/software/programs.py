@@ -18,8 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
-from noria.workflows.files.inputs import normal_name
-from noria.workflows.jail.orders import ProgramFolder
+from noria.workflows.jail.orders import ProgramFolder, ProgramRole
 from noria.workflows.software.activated import launching_prefix
 
 SHELLS: Final = frozenset({"sh", "bash"})
@@ -33,7 +32,7 @@ class UserPrograms:
     """
 
     def __init__(self, without: Collection[str], *, has_chosen: bool) -> None:
-        self._without = without
+        self._without = {Path(os.path.abspath(name)) for name in without}  # noqa: PTH100 - it keeps links
         self._has_chosen = has_chosen
         self._launching = launching_prefix()
         self.of_job = cache(self._of_job)
@@ -45,11 +44,9 @@ class UserPrograms:
         former = [os.environ.get("CONDA_PREFIX"), self._has_chosen and self._launching] if is_replaced else []
         groups = defaultdict(list)
         for path in _first_programs({Path(one, "bin") for one in former if one}):
-            is_accepted = normal_name(path) in self._without or normal_name(path.parent) in self._without
-            is_hiding = not is_replaced and _hides(path, prefix)
-            if not is_accepted and _is_own(path) and (is_hiding or not _is_same(path, sys.executable)):
-                groups[str(path.parent), not is_hiding].append(path.name)
-        return [(folder, names, yields) for (folder, yields), names in groups.items()]
+            if self._without.isdisjoint([path, path.parent]) and _is_own(path):
+                groups[str(path.parent), _role_of(path, prefix, is_replaced=is_replaced)].append(path.name)
+        return [(folder, names, role) for (folder, role), names in groups.items() if role]
 
 
 def _first_programs(skipped: Collection[Path]) -> list[Path]:
@@ -71,16 +68,35 @@ def _is_own(path: Path) -> bool:
     return not _is_same(path, shutil.which(path.name, path=os.defpath))
 
 
-def _hides(path: Path, prefix: Path | None) -> bool:
-    """Return whether a program is not the one that a job's environment or packages would give it."""
-    if prefix is not None and os.path.lexists(prefix / "bin" / path.name):
-        return not _is_same(path, prefix / "bin" / path.name)
-    # A job gets Snakemake's Python, and the packages that pip has installed for that.
-    installed = Path(sysconfig.get_path("scripts")), Path(site.getuserbase(), "bin")
-    return path.parent not in installed and not _is_same(path, sys.executable)
+def _role_of(path: Path, prefix: Path | None, *, is_replaced: bool) -> ProgramRole | None:
+    """Return a program's role; None for Snakemake's Python if a job finds the jail's in its place anyway."""
+    twin = prefix / "bin" / path.name if prefix and not is_replaced else None
+    is_python = _is_same(path, sys.executable)
+    if twin is not None and os.path.lexists(twin):
+        if _is_same(path, twin):
+            return "yields"
+        return "python" if is_python else "precedes"
+    if is_python:
+        return None
+    return "yields" if is_replaced or _is_beside_snakemake(path) else "precedes"
+
+
+def _is_beside_snakemake(path: Path) -> bool:
+    """Return whether pip may have installed a program for Snakemake's Python."""
+    # pipx and uv link their programs into the user's folder too, but from other environments.
+    is_users = (
+        site.ENABLE_USER_SITE and path.parent == Path(site.getuserbase(), "bin") and not path.is_symlink()
+    )
+    return bool(is_users) or path.parent == Path(sysconfig.get_path("scripts"))
 
 
 def _is_same(path: Path, other: Path | str | None) -> bool:
+    """Return whether two programs are one. Virtual environments share an interpreter, but no packages."""
     with suppress(OSError):
-        return other is not None and path.samefile(other)
+        return other is not None and path.samefile(other) and _venv_of(path) == _venv_of(Path(other))
     return False
+
+
+def _venv_of(program: Path) -> Path | None:
+    top = program.parent.parent
+    return top.resolve() if (top / "pyvenv.cfg").exists() else None

@@ -18,6 +18,7 @@ from typing import Final
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.native.client.dependencies.installed import installed_in, providers
 from noria.workflows.files.inputs import NamedPaths, code_in, normal_name
+from noria.workflows.files.listing import is_inside
 from noria.workflows.files.sources import may_travel, tracked_files
 
 PRINT_PATH: Final = r"import os, sys; os.write(1, os.fsencode('\0'.join(sys.path)))"
@@ -56,6 +57,15 @@ def add_outside_modules(named: NamedPaths, code: Collection[Path], names: Collec
             named.add_code(name)
         named.add_modules(imported | {normal_name(file) for one in names for file in _compiled(folder, one)})
         named.files.update(_source_modules(folder))
+
+
+def add_likely_modules(named: NamedPaths, code: Iterable[Path], folders: Collection[Path]) -> None:
+    """Give a job the outside files of its `code` in the `folders` that it may add to the search path."""
+    files = (normal_name(file) for file in code if any(map(file.is_relative_to, folders)))
+    imported = {name for name in files if not is_inside(name) and may_travel(name)}
+    for name in imported:
+        named.add_code(name)
+    named.add_modules(imported)
 
 
 @cache

@@ -26,9 +26,11 @@ from noria.workflows.software.search_path import is_taken
 
 MODULES_MAX: Final = 10_000
 """So many stand-ins cost each job about a quarter of a second, and 40 MB."""
+SEARCHED_MAX: Final = 1000
+"""A folder with more entries is taken to hold modules, since to search all of a home folder takes minutes."""
 CROWDED: Final = (
-    f"{{folder}} is on Python's search path, and has over {MODULES_MAX:,} modules and folders: take it off "
-    "that path, or name it in --noria-without if rules import only what they name"
+    f"{{folder}} may be on Python's search path, and has over {MODULES_MAX:,} modules and packages: name it "
+    "in --noria-without, if rules import from it only what they name"
 )
 
 
@@ -37,29 +39,50 @@ def with_stand_ins(path: Iterable[str]) -> list[str]:
     return [one for folder in path for one in (folder, _place_of(folder)) if one]
 
 
-def module_stand_ins(
-    folders: Iterable[Path], imports: Set[str], settled: Iterable[str], rows: Iterable[Listed]
-) -> dict[str, str]:
-    """Return the `modules` of a job's order, or raise `RuleRefused`.
+class UnsentModules:
+    """The stand-ins for one job, whose code names the top-level `imports`.
 
-    The job names the top-level `imports`, gets the `settled` paths or may miss them, and is shown the `rows`.
+    It gets the `settled` paths or may miss them, and is shown the `rows`.
+
+    Attributes
+    ----------
+    places
+        The `modules` of its order.
     """
-    tops = {folder: top for folder in folders if (top := _place_of(str(folder)))}
-    if not tops:
-        return {}
-    settled = set(map(os.path.abspath, settled))
-    # The project and other listed folders have stand-ins in their own places.
-    listed = (name for name, size, _, _ in rows if size == FOLDER and not is_inside(name))
-    skipped = settled | set(map(os.path.abspath, [".", *listed]))
-    modules: dict[str, str] = {}
-    for folder, top in tops.items():
-        if not settled.isdisjoint(steps_of(str(folder))):
-            continue
-        found = list(islice(_modules_below(folder, imports, skipped), MODULES_MAX + 1))
+
+    def __init__(self, imports: Set[str], settled: Iterable[str], rows: Iterable[Listed]) -> None:
+        self._imports = imports
+        self._settled = set(map(os.path.abspath, settled))
+        # The project and other listed folders have stand-ins in their own places.
+        listed = (name for name, size, _, _ in rows if size == FOLDER and not is_inside(name))
+        self._skipped = self._settled | set(map(os.path.abspath, [".", *listed]))
+        self.places: dict[str, str] = {}
+
+    def add(self, folders: Iterable[Path]) -> None:
+        """Add those for some folders on the search path, or raise `RuleRefused`."""
+        for folder in folders:
+            top = _place_of(str(folder))
+            self.places |= {f"{top}/{place}": name for place, name in self._found_in(folder)}
+
+    def add_likely(self, folders: Iterable[Path]) -> list[str]:
+        """Add those for folders that may get on the search path. Return their entries for ``PYTHONPATH``."""
+        tops = []
+        for folder in folders:
+            top = f"{_place_of(str(folder))}-likely"
+            for place, name in self._found_in(folder):
+                # These come before the installed modules, and the real folder may well come after them.
+                if not is_taken(place.partition("/")[0].removesuffix(".py")):
+                    self.places[f"{top}/{place}"] = name
+            tops.append(top)
+        return tops
+
+    def _found_in(self, folder: Path) -> list[tuple[str, str]]:
+        if folder.is_relative_to(Path.cwd()) or not self._settled.isdisjoint(steps_of(str(folder))):
+            return []
+        found = list(islice(_modules_below(folder, self._imports, self._skipped), MODULES_MAX + 1))
         if len(found) > MODULES_MAX:
             raise RuleRefused(CROWDED.format(folder=folder))
-        modules |= {f"{top}/{place}": normal_name(path) for place, path in found}
-    return modules
+        return [(place, normal_name(path)) for place, path in found]
 
 
 def _place_of(folder: str) -> str:
@@ -84,7 +107,7 @@ def _modules_below(folder: Path, imports: Set[str], skipped: Set[str]) -> Iterat
 
 @cache
 def _modules_in(folder: Path) -> list[tuple[str, Path]]:
-    """Return a folder's modules and packages. Any folder in it may serve as a namespace package."""
+    """Return a folder's modules and packages. A folder without ``__init__.py`` is a namespace package."""
     found = []
     with suppress(OSError):
         for path in sorted(folder.glob("[!.]*")):
@@ -93,8 +116,16 @@ def _modules_in(folder: Path) -> list[tuple[str, Path]]:
                 continue
             if os.path.isfile(path / "__init__.py"):  # noqa: PTH113 - it never raises
                 found.append((f"{name}/__init__.py", path))
-            elif os.path.isdir(path) and name.isidentifier() and not is_taken(name):  # noqa: PTH112
+            elif name.isidentifier() and _may_have_modules(path) and not is_taken(name):
                 found.append((f"{name}/", path))
             elif (module := inspect.getmodulename(name)) and module != "__init__":
                 found.append((f"{module}.py", path))
     return found
+
+
+def _may_have_modules(folder: Path) -> bool:
+    try:
+        names = [path.name for path in islice(folder.rglob("*"), SEARCHED_MAX)]
+    except OSError:
+        return True
+    return len(names) == SEARCHED_MAX or any(map(inspect.getmodulename, names))
