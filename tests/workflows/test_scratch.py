@@ -40,8 +40,8 @@ FAILING = """
         shell: "mkdir ~/work"
     rule counts:
         output: "counted"
-        retries: 1
-        shell: "echo >> ~/tries; test $(stat -c %s ~/tries) = 2; touch {output}"
+        retries: 2
+        shell: "echo >> ~/tries; test $(stat -c %s ~/tries) = 3; touch {output}"
     rule edits:
         input: "left"
         output: touch("edited")

@@ -5,14 +5,12 @@ import site
 import subprocess
 import sys
 from pathlib import Path
-from textwrap import dedent
 
 import pytest
 
-from noria.workflows.errors import RuleRefused
-from noria.workflows.software import unsent_modules
-from noria.workflows.software.likely_folders import likely_folders
+from noria.workflows.jail.orders import LOOKUPS_MAX
 from noria.workflows.software.programs import UserPrograms
+from noria.workflows.software.unsent_modules import unsent_reason
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, PATH, project_with, snakemake
 
@@ -52,6 +50,12 @@ MODULES = """
     rule extends:
         output: "extends-{name}"
         shell: "python3 extends.py {wildcards.name} > {output}"
+    rule replaces:
+        output: "replaces"
+        shell: "PYTHONPATH=$(dirname $(dirname $PWD)) python3 extends.py replaced > {output}"
+    rule strict:
+        output: "strict"
+        shell: "cd ../..; python3 -sc 'import given, strict' > study/project/{output}"
     rule shared:
         output: "shared"
         run:
@@ -73,17 +77,12 @@ MODULE_FILES = {
     "choice.py": CHOICE,
     "choose.py": "import choice\nopen(snakemake.output[0], 'w').write(choice.of(snakemake.wildcards.name))",
     "within.py": "import choice, study\nopen('enclosing', 'w').write(choice.of('study.se' + 'cond'))",
-    "extends.py": dedent("""
-        import choice, sys
-        sys.path.append("../..")
-        try:
-            from literal import X
-        except ImportError:
-            X = "fallback"
-        print(X, choice.of(sys.argv[1]), end="")
-    """),
-    "../../literal.py": "X = 'literal'",
-    "../../computed.py": "X = 'computed'",
+    "extends.py": "import sys\nsys.path += ['.%s/../my-lib' % '.']\nimport choice\n"
+    "print(choice.of(sys.argv[1]))",
+    "../../my-lib/computed.py": "X = 'computed'",
+    "../../my-lib/choice.py": "X = 'hidden'",
+    "../../strict.py": "",
+    "../../replaced.py": "X = 'replaced'",
     "../../org/notes.txt": "",
     "scripts/near.py": "X = 'near'",
     "../__init__.py": "",
@@ -158,40 +157,28 @@ def test_a_computed_import_of_an_unsent_module_has_no_fallback(tmp_path):
         "script-plain": top / "plain.py",
         "block-package": top / "package",
         "script-spread.part": top / "spread",
-        "extends-computed": top / "computed.py",
+        "extends-computed": top / "my-lib/computed.py",
+        "replaces": top / "replaced.py",
+        "strict": top / "strict.py",
+        "enclosing": top / "study/second.py",
+        "block-scripts.far": top / "scripts/far.py",
         "shell-on_path": tmp_path / "loose/on_path.py",
     }
     results = {"block-given": "given", "script-absent": "fallback", "shared": "near"}
-    results["extends-absent"] = "literal fallback"
+    results["extends-absent"] = "fallback\n"
     options = *IN_JAIL, "--keep-going", "--noria-files=../../given.py"
-    done = snakemake(folder, *unsent, *results, "enclosing", *options, PYTHONPATH=f"{tmp_path}/loose")
+    done = snakemake(folder, *unsent, *results, *options, PYTHONPATH=f"{tmp_path}/loose")
     for name, path in unsent.items():
-        assert f"failed on Noria: it imports from '{path}'" in done.stdout, done.stdout
+        assert f"failed on Noria: it imports '{path}'" in done.stdout, done.stdout
         assert not (folder / name).exists()
-    assert f"enclosing failed on Noria: it uses '{top}/study/second.py'" in done.stdout, done.stdout
     assert {name: (folder / name).read_text() for name in results} == results
 
 
-def test_a_crowded_folder_on_the_search_path_is_refused(tmp_path, monkeypatch):
-    monkeypatch.chdir(project_with(tmp_path, "", {f"../many/m{n}.py": "" for n in range(3)}))
-    monkeypatch.setattr(unsent_modules, "MODULES_MAX", 2)
-    many = tmp_path / "many"
-    with pytest.raises(RuleRefused, match="--noria-without"):
-        unsent_modules.UnsentModules(set(), [], []).add([many])
-    accepted = unsent_modules.UnsentModules(set(), ["../many"], [])
-    accepted.add([many])
-    assert accepted.places == {}
-
-
-@pytest.mark.parametrize(
-    ("code", "folders"),
-    [
-        ("print('..')  # sys.path", []),
-        ("sys.path.append(str(Path(__file__).parents[2] / 'lib'))", ["top", "top/lib"]),
-        ("sys.path.insert(0, '../..')", [".", "top"]),
-        ("PYTHONPATH=../../other python a.py", ["top"]),
-    ],
-)
-def test_code_that_extends_the_path_may_reach_the_top_of_its_repository(tmp_path, code, folders):
-    project = project_with(tmp_path / "top", "", {"../.git": "", "../lib/a.py": "", "../private/b.py": ""})
-    assert likely_folders(code, project, project) == {tmp_path / name for name in folders}
+def test_a_miners_lookups_are_bounded_and_find_only_modules(tmp_path):
+    project_with(tmp_path, "", {"a.py": "", "data/a.csv": "", "spread/deep/b.py": ""})
+    odd = ["", "\0", "x" * 300, "x/" * 5000, f"{tmp_path}/project/data/", f"{tmp_path}/project/spread"]
+    assert not unsent_reason(odd, [])
+    lookups = [f"{tmp_path}/project/a", f"{tmp_path}/project/spread/"]
+    assert f"'{tmp_path}/project/a.py', '{tmp_path}/project/spread'," in unsent_reason(lookups, [])
+    assert not unsent_reason(lookups, [f"{tmp_path}/project"])
+    assert "shorten" in unsent_reason([""] * (LOOKUPS_MAX + 1), [])

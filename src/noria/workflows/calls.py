@@ -27,13 +27,10 @@ from noria.workflows.software.created import own_environment
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.reruns import environment_hash
 from noria.workflows.software.search_path import (
-    add_likely_modules,
     add_outside_modules,
-    added_folders,
     modules_in,
 )
 from noria.workflows.software.session import UserSession
-from noria.workflows.software.unsent_modules import UnsentModules, with_stand_ins
 from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import output_name, plan_step
 
@@ -74,9 +71,7 @@ class CallPlanner:
         undeclared: UndeclaredFiles,
     ) -> None:
         self._declared = declared
-        self._without = without
         self._settings = dag.workflow.executor_settings
-        self._first_folder = Path(dag.workflow.workdir_init)
         self._is_local = self._settings.local
         self._programs = UserPrograms(without, has_chosen=bool(self._settings.conda))
         subdir = CondaLocks(is_local=self._is_local).subdir
@@ -130,17 +125,11 @@ class CallPlanner:
         )
         is_python = any(each.is_python for each in planned.values())
         # As in Snakemake, a rule's own environment hides PYTHONPATH from commands.
-        searched = self._session.python_path if is_python or not stated else []
-        named.add_modules(modules_in(searched, session.imports))
+        if is_python or not stated:
+            named.add_modules(modules_in(self._session.python_path, session.imports))
         if is_python:
             add_outside_modules(named, session.code, session.imports)
-            searched = [*searched, *added_folders(), self._first_folder]
-        add_likely_modules(named, session.code, session.likely)
         files = self.chooser.choose(job, named, inputs, products, carried)
-        unsent = UnsentModules(session.imports, [*files.sent, *self._without], files.listed)
-        unsent.add(searched)
-        python_path = [] if stated else with_stand_ins(map(str, self._session.python_path))
-        python_path += unsent.add_likely(folder for folder in session.likely if folder not in searched)
         side_folder = f"{STATE}/side-{secrets.token_hex(8)}"
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
@@ -154,9 +143,8 @@ class CallPlanner:
             real_home=str(Path.home().resolve()),
             settings=session.settings,
             variables=session.variables,
-            python_path=python_path,
+            python_path=[] if stated else list(map(str, self._session.python_path)),
             programs=self._programs.of_job(environment and environment.prefix, is_stated=bool(stated)),
-            modules=unsent.places,
             checks_paths=not self._settings.any_paths,
             umask=self._session.umask,
             expected=files.expected,

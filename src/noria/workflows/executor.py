@@ -26,7 +26,7 @@ from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name
-from noria.workflows.files.misses import left_by, missed_by
+from noria.workflows.files.misses import missed_by, report_of
 from noria.workflows.files.side_files import SideFiles, note_scratch
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 from noria.workflows.jail.changes import UNDECLARED_MAX
@@ -52,6 +52,7 @@ from noria.workflows.software.environments import (
 )
 from noria.workflows.software.reruns import common_hash, record_common
 from noria.workflows.software.settings import locale_variables
+from noria.workflows.software.unsent_modules import unsent_reason
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
@@ -278,7 +279,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             show("\n".join(shown))
         if error is not None:
             reason = f"{info.job.name} failed on Noria: {self._reason_of(error)}"
-            hints += self._note_debris(call, error, "\n".join([*lines, *ends]))
+            hints += self._obstacles(call, [*lines, *ends])
+            note_scratch(self._undeclared, report_of(error)["scratch"], call.first_product)
             self._fail(info, "\n".join([reason, *ends, *side_logs(error, members), *hints]))
             return
         try:
@@ -291,17 +293,17 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         finally:
             shutil.rmtree(call.order["side_folder"], ignore_errors=True)
 
-    def _note_debris(self, call: JobCall, error: BaseException, printed: str) -> list[str]:
-        """Record a failed job's scratch files. Return a hint if it has `printed` the names of other jobs'."""
+    def _obstacles(self, call: JobCall, printed: list[str]) -> list[str]:
+        """Return a hint if a failed job has `printed` the name of something in its scratch space."""
         shown = (name for name, _, _, _ in call.order["listing"] if self._undeclared.is_scratch(name))
-        met = [key_of(name) for name in shown if f"/{Path(name).name}" in printed]
-        # Its next run starts without its own files, but must still see those of others.
-        new = [change for change in left_by(error) if not self._undeclared.is_scratch(change[0])]
-        note_scratch(self._undeclared, new, call.first_product)
+        text = "\n".join(printed)
+        met = [key_of(name) for name in shown if f"/{Path(name).name}" in text]
         return [IN_THE_WAY.format(names=some(met))] if met else []
 
     def _reason_of(self, error: BaseException) -> str:
         """Say why a call has failed, and whether an earlier job has written the files that it has missed."""
+        if unsent := unsent_reason(report_of(error)["lookups"], self._without):
+            return f"{unsent}. Without it, {reason_of(error)}"
         lost = list(filter(self._undeclared.holds, missed_by(error)["files"]))
         if left := list(filter(self._undeclared.is_scratch, lost)):
             return NOT_KEPT.format(names=some(list(map(key_of, left))))
@@ -311,6 +313,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         """Apply the report of a job whose outputs have arrived."""
         if len(report["changes"]) > UNDECLARED_MAX:
             raise RuleRefused("its miner reports more changes than a job can make: run it again")
+        if unsent := unsent_reason(report["lookups"], self._without):
+            raise RuleRefused(unsent)
         members = members_of(job)
         returned = self._take_side_files(job.name, call, report)
         restore_details(members, call.files.sent | returned, report)

@@ -39,7 +39,6 @@ from noria.workflows.software.search_path import (
     python_path,
     script_path,
 )
-from noria.workflows.software.unsent_modules import with_stand_ins
 
 LANGUAGES: Final = {
     "python": languages.PythonScript,
@@ -158,8 +157,7 @@ def block_command(stem: str, function: FunctionType, arguments: Mapping[str, Any
     roots = [Path.cwd(), Path(workflow.basedir), *added_folders()]
     early, late = _own_folders(block_path(), [*roots, *python_path()])
     # Snakemake runs a block in a new `python -m`, which it starts in the user's first folder.
-    early += with_stand_ins([str(workflow.workdir_init)])
-    cloudpickle.dump((early, late), content)
+    cloudpickle.dump(([*early, str(workflow.workdir_init)], late), content)
     try:
         _BlockPickler(content).dump((function, dict(arguments), variables, settings))
     except Exception as error:
@@ -233,8 +231,7 @@ def _own_folders(path: list[str], roots: Sequence[Path]) -> tuple[list[str], lis
     """Return the user's folders on a search `path`: those before the standard library, and those after it."""
     early = list(takewhile(lambda one: one != STANDARD_LIBRARY, path))
     late = path[len(early) :]
-    early, late = (with_stand_ins(one for one in part if _is_own(one, roots)) for part in (early, late))
-    return early, late
+    return [one for one in early if _is_own(one, roots)], [one for one in late if _is_own(one, roots)]
 
 
 def _own_modules(roots: Sequence[Path]) -> list[str]:

@@ -16,7 +16,6 @@ from noria.workflows.files.graph import WorkflowFiles
 from noria.workflows.files.inputs import (
     NamedPaths,
     around_links,
-    code_in,
     is_hidden,
     normal_name,
     sendable,
@@ -119,7 +118,6 @@ class FileChooser:
         unlisted = named.outside - {name for name, _, _, _ in listed}
         expected = sorted(filterfalse(self._undeclared.holds, unlisted))
         listed += rows_of(filterfalse(is_inside, sent))
-        listing.rows += rows_of(_enclosing_modules(sent) - products)
         # This comes last, because a path that a miner has reported must not choose a file to send.
         growing = self._undeclared.amend(listing, products)
         sent |= self._sources_beside(sent)
@@ -209,13 +207,6 @@ def _editable_names(carried: list[CarriedPackages], is_steady: Callable[[str], b
         is_sendable = is_steady(name) and not is_hidden(name)
         names |= {name} if is_sendable else set(filter(is_steady, map(normal_name, files_below([path]))))
     return names
-
-
-def _enclosing_modules(sent: set[str]) -> set[str]:
-    """Return the modules of the sent packages in which the project lies. No listing shows such a folder."""
-    packages = (Path(name).absolute().parent for name in sent if name.endswith("/__init__.py"))
-    enclosing = (folder for folder in map(Path.resolve, packages) if folder in Path.cwd().parents)
-    return {name for folder in enclosing for name in code_in(folder) if not is_inside(name)}
 
 
 def _with_real_names(names: set[str]) -> set[str]:

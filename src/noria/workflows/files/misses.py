@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from noria.workflows.jail.orders import FOLDER, UNLISTED, Change, Listed, Missed
+from noria.workflows.jail.orders import FOLDER, UNLISTED, FailureReport, Listed, Missed
 
 REPEATS_MAX: Final = 10
 """A program often ends at the first file that it misses, so each further folder can cost a repeat."""
@@ -31,12 +31,12 @@ def missed_by(error: BaseException) -> Missed:
         return Missed(files=[], folders=[], programs=[])
 
 
-def left_by(error: BaseException) -> list[Change]:
-    """Return what a failed job says that it has left in its scratch space."""
+def report_of(error: BaseException) -> FailureReport:
+    """Return what a failed job says that it has left and looked for."""
     try:
-        return msgspec.convert(vars(error).get("scratch"), list[Change])
+        return msgspec.convert(vars(error), FailureReport)
     except msgspec.ValidationError:
-        return []
+        return FailureReport(scratch=[], lookups=[])
 
 
 class MissedPaths:

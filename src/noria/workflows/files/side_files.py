@@ -27,6 +27,7 @@ from noria.workflows.files.undeclared import (
     REMODED,
     RETURNED,
     RETURNED_FOLDER,
+    SHARED,
     ChangeRecord,
     UndeclaredFiles,
     key_of,
@@ -200,7 +201,9 @@ def note_scratch(record: UndeclaredFiles, left: list[Change], product: str) -> l
     new = {}
     for name, size, mode, _ in filter(_is_plausible, left[:LEFT_MAX]):
         if key_of(name).startswith("/"):
-            new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=product)
+            earlier = record.get(name)
+            owner = SHARED if earlier and earlier.product not in ("", product) else product
+            new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=owner)
     record.note(new)
     return sorted(name for name in new if new[name].size >= 0 and record.holds(name))
 

@@ -25,6 +25,8 @@ SCRATCH_MAX: Final = 1000
 RETURNED: Final = -4
 REMODED: Final = -5
 """The sizes in the record of a file that has returned, and of a path of which only a new mode is lost."""
+SHARED: Final = "/"
+"""The product in the record of a scratch file that several jobs have written. No job's rerun forgets it."""
 
 
 class ChangeRecord(NamedTuple):

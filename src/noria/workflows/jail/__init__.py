@@ -5,9 +5,10 @@ The problem: a rule may be in any language, so only the file system can show wha
 Terms: a *trap* stands for a folder whose names the job was not shown. A *detour* stands for a link that
 leaves the project.
 
-Flow: `guest` gets one of the `orders`. It lays the project's `links`, its `stand_ins` and those on the
-`search_paths`. It runs the steps in their `environment`, if need be in their `shadows`. It then checks the
-results for `false_paths`, and reports the undeclared `changes` and what is left in the `scratch` space.
+Flow: `guest` gets one of the `orders`. It lays the project's `links`, and `stand_ins` for its files and for
+the user's `programs`. It runs the steps in their `environment`, if need be in their `shadows`. It then checks
+the results for `false_paths`, and reports the undeclared `changes`, Python's vain `lookups`, and what is left
+in the `scratch` space.
 
 Invariants:
 

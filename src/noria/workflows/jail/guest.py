@@ -20,9 +20,10 @@ from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_cha
 from noria.workflows.jail.environment import NOT_FOUND, shared_variables
 from noria.workflows.jail.false_paths import has_moved_files, with_false_paths
 from noria.workflows.jail.links import OUTSIDE, ProjectLinks
-from noria.workflows.jail.orders import STATE, JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.lookups import noted_lookups, observe_imports
+from noria.workflows.jail.orders import PRIVATE, STATE, JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.programs import lay_programs
 from noria.workflows.jail.scratch import ScratchSpace
-from noria.workflows.jail.search_paths import clear_search_paths, lay_modules, lay_programs, used_modules
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
 
@@ -47,10 +48,6 @@ OWN_BUILD: Final = (
     "package in --noria-packages. To accept a miner's program instead, name yours or its folder in "
     "--noria-without. If the rule asks about your machine, as `conda env export` does, give it "
     "`localrule: True`"
-)
-UNSENT: Final = (
-    "it imports from {names}, which it does not get: add that to the rule's input or to --noria-files. If it "
-    "can do without, name that in --noria-without"
 )
 USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "
@@ -99,7 +96,7 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     except RuntimeError as error:
         # On the user's machine, a failed job's scratch files would stay too.
         with suppress(OSError):
-            vars(error)["scratch"] = scratch.left()
+            vars(error).update(scratch=scratch.left(), lookups=noted_lookups(order["home"]))
         raise
     finally:
         os.umask(umask)
@@ -140,7 +137,6 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
         made = statuses(name for name in products if name not in led)
         new_links = {name: links.text_of(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
     finally:
-        clear_search_paths()
         stand_ins.remove()
         links.undo(products, [name for name, one in made.items() if stat.S_ISLNK(one.st_mode)])
     for name in new_links:
@@ -159,6 +155,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
         "measures": measures,
         "changes": changes,
         "scratch": scratch.left(),
+        "lookups": noted_lookups(order["home"]),
         "appended": pack_changes(changes, stand_ins.appended() | grown(starts), order["side_folder"]),
         "remoded": dict(zip(names_of(remoded), remoded.values(), strict=True)),
         "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},
@@ -173,14 +170,16 @@ def _lay_stand_ins(order: JobOrder, stand_ins: StandIns, links: ProjectLinks, sc
     settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
     growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
     stand_ins.lay(listing + at_home + settings, growing)
-    lay_modules(order["modules"])
     scratch.watch()
 
 
 def _run_watched(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
+    # The worker would report the files in a folder that others can read as lost results.
+    os.mkdir(PRIVATE, 0o700)
     base = shared_variables(order)
     base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
+    observe_imports(base)
     earlier = _processes()
     try:
         # On a disk that cannot tell, the job must be repeated in any case.
@@ -207,7 +206,6 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
         SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
         USED: missed["files"],
         ENTERED: missed["folders"],
-        UNSENT: used_modules(order["modules"]),
         OWN_BUILD: [own[name] for name in missed["programs"] if name in own],
         LACKED: missed["programs"],
     }

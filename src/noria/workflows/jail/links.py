@@ -62,7 +62,7 @@ class ProjectLinks:
         text = os.readlink(link)
         parent = os.path.realpath(os.path.dirname(link))
         place = os.path.normpath(os.path.join(parent, text))
-        start, target = _users_path(parent), _users_path(place)
+        start, target = users_path(parent), users_path(place)
         if os.path.normpath(os.path.join(start, text)) == target:
             return text
         return target if os.path.isabs(text) else os.path.relpath(target, start)
@@ -99,7 +99,7 @@ class ProjectLinks:
         return real
 
 
-def _users_path(place: str) -> str:
+def users_path(place: str) -> str:
     """Return the path that a normal, absolute place has on the user's machine."""
     if DETOURS in place:
         return DETOUR_START.sub("", place)

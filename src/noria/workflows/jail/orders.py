@@ -13,7 +13,12 @@ UNLISTED = -2
 REMOVED = -3
 """The size in a report of a path that a job has removed. No listing has it."""
 
+LOOKUPS_MAX = 20_000
+"""A large library looks for a few hundred modules in each folder of the search path."""
+
 STATE = ".snakemake/noria"
+PRIVATE = "/dev/shm/.noria"
+"""Holds what Noria puts on a job's search paths. The worker removes it after each call."""
 R_LIBRARY = "lib/R/library"
 """The place of R's packages in the `user_base` of an order."""
 
@@ -38,6 +43,8 @@ class JobReport(TypedDict):
         The undeclared ones. In the side folder, the content of a file has its index as its name.
     scratch
         What it has left in the home folder or a temporary one. None of that returns.
+    lookups
+        The outside paths, without endings, at which Python has found no module.
     appended
         The changed files of which only the new end is there.
     remoded
@@ -51,11 +58,19 @@ class JobReport(TypedDict):
     measures: list[list[Measure]]
     changes: list[Change]
     scratch: list[Change]
+    lookups: list[str]
     appended: list[str]
     remoded: dict[str, int]
     times: dict[str, int]
     links: dict[str, str]
     modes: dict[str, int]
+
+
+class FailureReport(TypedDict):
+    """The parts of a `JobReport` that a failed job has too. These are attributes of its error."""
+
+    scratch: list[Change]
+    lookups: list[str]
 
 
 class Missed(TypedDict):
@@ -111,8 +126,8 @@ class JobOrder(TypedDict):
         The names and sizes of the user's files of settings, from the home folder.
     variables, python_path
         The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
-    programs, modules
-        Those of the user that get stand-ins on the search paths. A module's path has its stand-in as the key.
+    programs
+        The user's own, which get stand-ins on ``PATH``.
     checks_paths
         Whether the job fails if it shows the path at which a jail keeps an outside file.
     expected
@@ -139,7 +154,6 @@ class JobOrder(TypedDict):
     variables: dict[str, str]
     python_path: list[str]
     programs: list[ProgramFolder]
-    modules: dict[str, str]
     checks_paths: bool
     umask: int
     expected: list[str]

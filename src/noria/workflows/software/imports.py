@@ -15,20 +15,19 @@ from typing import Final
 
 from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.files.inputs import CODE_SUFFIXES, normal_name, quoted_in, read_code
-from noria.workflows.software.likely_folders import likely_folders
 from noria.workflows.software.search_path import added_folders, python_path
 
 IMPORT: Final = re.compile(
     r"""(?:^|;|-c +["'])[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import[ \t]+\(?((?<=\()[\w\s,]*|[\w., \t]*)""",
     re.MULTILINE,
 )
-LOOKUP: Final = re.compile(r"""(?:import_module|find_spec|__import__)\(\s*f?["']([\w.]+)""")
+LOOKUP: Final = re.compile(r"""(?:import_module|find_spec|__import__)\(\s*["']([\w.]+)""")
 COMMENT: Final = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 
 
 def imported_names(sources: Iterable[Path], texts: Collection[str] = ()) -> set[str]:
     """Return the top-level names that `sources`, shell `texts` or the own modules that they reach import."""
-    codes = reached_code([*sources, *files_imported_in(texts)], lambda _: False, folders_added_by(texts))
+    codes = reached_code([*sources, *files_imported_in(texts)], lambda _: False)
     return names_imported_in([*texts, *codes.values()])
 
 
@@ -41,23 +40,13 @@ def names_imported_in(codes: Iterable[str]) -> set[str]:
 def files_imported_in(texts: Iterable[str]) -> list[Path]:
     """Return the own modules that a shell's `texts` import."""
     main = Path.cwd() / "main"
-    return [file for text in texts for file in own_files(_imports(text), main, folders_added_by([text]))]
+    return [file for text in texts for file in own_files(_imports(text), main)]
 
 
-def folders_added_by(texts: Iterable[str], codes: Iterable[tuple[Path, str]] = ()) -> frozenset[Path]:
-    """Return the outside folders that a shell's `texts` or some files' `codes` may put on the search path."""
-    project = Path.cwd()
-    starts = [*((text, project) for text in texts), *((code, path.parent) for path, code in codes)]
-    return frozenset(folder for code, start in starts for folder in likely_folders(code, start, project))
-
-
-def reached_code(
-    sources: Iterable[Path], is_written: Callable[[str], bool], added: frozenset[Path] = frozenset()
-) -> dict[Path, str]:
+def reached_code(sources: Iterable[Path], is_written: Callable[[str], bool]) -> dict[Path, str]:
     """Return the code of `sources`, and of the own files that these import or, like R's ``source``, quote.
 
-    A file that `is_written` by a rule is not read, or a miner could choose what jobs get. The command that
-    starts the code has `added` some folders to the search path.
+    A file that `is_written` by a rule is not read, or a miner could choose what jobs get.
     """
     codes: dict[Path, str] = {}
     pending = list(sources)
@@ -66,8 +55,7 @@ def reached_code(
         if path in codes or any(map(is_written, steps_of(normal_name(path)))):
             continue
         codes[path] = read_code(path)
-        added |= folders_added_by((), [(path, codes[path])])
-        pending += own_files(_imports(codes[path]), path, added)
+        pending += own_files(_imports(codes[path]), path)
         # A Snakefile quotes the scripts of all rules, also of local ones.
         if path.suffix in CODE_SUFFIXES:
             words = quoted_in(COMMENT.sub("", codes[path]))
@@ -86,11 +74,11 @@ def _imports(source: str) -> frozenset[str]:
     return frozenset(names)
 
 
-def own_files(imports: Iterable[str], importer: Path, added: Iterable[Path] = ()) -> list[Path]:
+def own_files(imports: Iterable[str], importer: Path) -> list[Path]:
     """Return the files that some imports may run. Scripts often add any folder above them to `sys.path`."""
     project = Path.cwd()
     folders = {project, importer.parent, *(one for one in importer.parents if one.is_relative_to(project))}
-    folders.update(python_path(), added_folders(), added)
+    folders.update(python_path(), added_folders())
     paths = (list(filter(None, dotted.split("."))) for dotted in imports)
     stems = {"/".join(parts[:count]) for parts in paths for count in range(1, len(parts) + 1)}
     names = [stem + ending for stem in stems for ending in (".py", "/__init__.py")]

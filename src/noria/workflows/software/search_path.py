@@ -18,7 +18,6 @@ from typing import Final
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.native.client.dependencies.installed import installed_in, providers
 from noria.workflows.files.inputs import NamedPaths, code_in, normal_name
-from noria.workflows.files.listing import is_inside
 from noria.workflows.files.sources import may_travel, tracked_files
 
 PRINT_PATH: Final = r"import os, sys; os.write(1, os.fsencode('\0'.join(sys.path)))"
@@ -59,15 +58,6 @@ def add_outside_modules(named: NamedPaths, code: Collection[Path], names: Collec
         named.files.update(_source_modules(folder))
 
 
-def add_likely_modules(named: NamedPaths, code: Iterable[Path], folders: Collection[Path]) -> None:
-    """Give a job the outside files of its `code` in the `folders` that it may add to the search path."""
-    files = (normal_name(file) for file in code if any(map(file.is_relative_to, folders)))
-    imported = {name for name in files if not is_inside(name) and may_travel(name)}
-    for name in imported:
-        named.add_code(name)
-    named.add_modules(imported)
-
-
 @cache
 def _source_modules(folder: Path) -> list[str]:
     """Return the modules whose names code may compute. As in the project, git tells which are private."""
@@ -85,14 +75,9 @@ def modules_in(folders: Iterable[Path], names: Collection[str]) -> set[str]:
     for folder, name in ((folder, name) for folder in folders for name in names if name != "noria"):
         paths += filter(Path.is_file, [folder / f"{name}.py", *_compiled(folder, name)])
         # Python prefers any other module to a folder without this file, such as one of data named csv.
-        if (folder / name / "__init__.py").exists() or ((folder / name).is_dir() and not is_taken(name)):
+        if (folder / name / "__init__.py").exists() or ((folder / name).is_dir() and not _is_taken(name)):
             paths.append(folder / name)
     return set(map(normal_name, paths))
-
-
-def is_taken(name: str) -> bool:
-    """Return whether a top-level module is installed, and so precedes a folder without ``__init__.py``."""
-    return name in sys.stdlib_module_names or bool(providers(name))
 
 
 def is_installed(path: str) -> bool:
@@ -104,6 +89,10 @@ def is_installed(path: str) -> bool:
 def _compiled(folder: Path, name: str) -> list[Path]:
     endings = *EXTENSION_SUFFIXES, ".pyc"
     return [*filter(os.path.isfile, (folder / (name + ending) for ending in endings))]
+
+
+def _is_taken(name: str) -> bool:
+    return name in sys.stdlib_module_names or bool(providers(name))
 
 
 def _existing(entries: Iterable[str]) -> list[str]:

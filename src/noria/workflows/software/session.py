@@ -10,12 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from noria.workflows.files.inputs import CODE_SUFFIXES, read_code
-from noria.workflows.software.imports import (
-    files_imported_in,
-    folders_added_by,
-    names_imported_in,
-    reached_code,
-)
+from noria.workflows.software.imports import files_imported_in, names_imported_in, reached_code
 from noria.workflows.software.packages import tracked_code
 from noria.workflows.software.search_path import python_path
 from noria.workflows.software.settings import collation, home_settings
@@ -24,16 +19,12 @@ from noria.workflows.software.variables import refuse_read, refuse_set, sent_var
 
 @dataclass(frozen=True, slots=True)
 class JobSession:
-    """The `variables` and `settings` of a job's order, its top-level `imports`, and its files of `code`.
-
-    That code may put the `likely` folders on the search path.
-    """
+    """The `variables` and `settings` of a job's order, its top-level `imports`, and its files of `code`."""
 
     variables: dict[str, str]
     settings: dict[str, int]
     imports: set[str]
     code: list[Path]
-    likely: list[Path]
 
 
 class UserSession:
@@ -65,7 +56,7 @@ class UserSession:
 
     def of_job(self, texts: list[str], files: list[Path], own: Collection[str]) -> JobSession:
         """Return what a job with this code needs beside its `own` variables, or raise `RuleRefused`."""
-        reached = self._reached(frozenset([*files, *files_imported_in(texts)]), added=folders_added_by(texts))
+        reached = self._reached(frozenset([*files, *files_imported_in(texts)]))
         codes = [*texts, *reached.values()]
         variables = self._common | sent_variables((), codes)
         known = {*self._declared, *variables, *own}
@@ -73,5 +64,4 @@ class UserSession:
         refuse_read(codes, known)
         names = names_imported_in(codes) | self._imported
         unsent = {name: value for name, value in variables.items() if name not in self._declared}
-        likely = sorted(folders_added_by(texts, reached.items()))
-        return JobSession(unsent, home_settings(self._without, codes), names, list(reached), likely)
+        return JobSession(unsent, home_settings(self._without, codes), names, list(reached))

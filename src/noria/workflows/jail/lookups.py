@@ -1,0 +1,108 @@
+"""Notes the modules for which a job's Python programs search outside folders in vain.
+
+A job lacks most of what lies outside the project, and a jail cannot lay stand-ins there. Code that catches a
+failed import would so take its fallback unnoticed. Only the client knows whether the user has such a module.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from noria.workflows.jail.links import DETOURS, OUTSIDE, users_path
+from noria.workflows.jail.orders import LOOKUPS_MAX, PRIVATE, STATE
+
+FOLDER: Final = f"{PRIVATE}/lookups"
+NOTES: Final = f"{FOLDER}/notes"
+JAILS_OWN: Final = (PRIVATE, "/packages", "/noria", "/.home/.noria-modules")
+MINOR_VERSIONS: Final = range(6, 24)
+"""Each version of Python 3 has its own folder in the user base."""
+OBSERVER: Final = """\
+def _observe(own, moved, notes):
+    import os, sys
+    from importlib.machinery import BuiltinImporter, FrozenImporter, PathFinder
+
+    own = tuple(folder + "/" for folder in own + (sys.prefix, sys.base_prefix))
+    noted = set()
+
+    def outside(entries):
+        paths = (os.path.abspath(entry) for entry in entries)
+        return [path for path in paths if path.startswith(moved) or not (path + "/").startswith(own)]
+
+    def missed(name, path):
+        *parents, last = name.split(".")
+        entries = list(path or ())
+        # A namespace package, whose path is no list, may have a further part in any folder.
+        if not isinstance(path, list):
+            entries[:0] = [os.path.join(entry, *parents) for entry in sys.path if isinstance(entry, str)]
+        if not outside(entries) or BuiltinImporter.find_spec(name) or FrozenImporter.find_spec(name):
+            return []
+        passed = []
+        is_namespace = False
+        for entry in entries:
+            spec = PathFinder.find_spec(name, [entry])
+            if spec and spec.loader:
+                return passed
+            is_namespace |= bool(spec)
+            passed += [os.path.join(folder, last) for folder in outside([entry])]
+        return passed if is_namespace else [place + "/" for place in passed]
+
+    class NoriaObserver:
+        @staticmethod
+        def find_spec(name, path=None, target=None):
+            try:
+                new = set(missed(name, path)) - noted
+            except (TypeError, KeyError, OSError):
+                return None
+            if new:
+                noted.update(new)
+                with open(notes, "ab") as file:
+                    file.write(os.fsencode("\\0".join(new) + "\\0"))
+
+    if not any(getattr(one, "__name__", "") == "NoriaObserver" for one in sys.meta_path):
+        sys.meta_path.insert(0, NoriaObserver)
+    if __name__ == "sitecustomize":
+        later = sys.path[sys.path.index(os.path.dirname(__file__)) + 1 :]
+        NoriaObserver.find_spec(__name__, later)
+        return PathFinder.find_spec(__name__, later)
+
+
+_hidden = _observe(*ARGUMENTS)
+if _hidden:
+    __file__ = _hidden.origin
+    exec(_hidden.loader.get_code(__name__))
+"""
+"""A start-up module for any Python. Its finder finds nothing, so imports go on as they would without it.
+
+A noted path has no ending. It ends with a slash if the import has failed, so that a folder would have served.
+"""
+
+
+def observe_imports(variables: dict[str, str]) -> None:
+    """Let each Python that starts with these `variables` note its lookups."""
+    project = os.getcwd()
+    arguments = (project, *JAILS_OWN), (f"{project}/{DETOURS}", f"{project}/{OUTSIDE}"), NOTES
+    os.mkdir(FOLDER)
+    module = Path(FOLDER, "sitecustomize.py")
+    module.write_text(OBSERVER.replace("ARGUMENTS", ascii(arguments)))
+    variables["PYTHONPATH"] = ":".join(filter(None, [FOLDER, variables.get("PYTHONPATH")]))
+    # Rules often replace PYTHONPATH, and others switch the user base off, so the module lies in both.
+    base = variables.setdefault("PYTHONUSERBASE", f"{FOLDER}/user-base")
+    for minor in MINOR_VERSIONS if base.startswith((FOLDER, f"{project}/{STATE}/")) else ():
+        site = f"{base}/lib/python3.{minor}/site-packages"
+        os.makedirs(site, exist_ok=True)
+        with suppress(FileExistsError):
+            os.symlink(module, f"{site}/usercustomize.py")
+
+
+def noted_lookups(users_home: str) -> list[str]:
+    """Return the noted paths as the user's machine spells them. One more than the limit means too many."""
+    places = set(os.fsdecode(Path(NOTES).read_bytes()).split("\0")) if os.path.exists(NOTES) else set()
+    home = os.path.expanduser("~")
+    paths = []
+    for place in sorted(filter(str.isprintable, places - {""}))[: LOOKUPS_MAX + 1]:
+        path = users_path(os.path.normpath(place)) + "/" * place.endswith("/")
+        paths.append(users_home + path.removeprefix(home) if path.startswith(f"{home}/") else path)
+    return paths
