@@ -4,6 +4,7 @@ import os
 import site
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -83,7 +84,7 @@ MODULE_FILES = {
     "../../my-lib/choice.py": "X = 'hidden'",
     "../../strict.py": "",
     "../../replaced.py": "X = 'replaced'",
-    "../../org/notes.txt": "",
+    "../../org/plot.py": "",
     "scripts/near.py": "X = 'near'",
     "../__init__.py": "",
     "../second.py": "X = 'second'",
@@ -176,7 +177,11 @@ def test_a_computed_import_of_an_unsent_module_has_no_fallback(tmp_path):
 
 def test_a_miners_lookups_are_bounded_and_find_only_modules(tmp_path):
     project_with(tmp_path, "", {"a.py": "", "data/a.csv": "", "spread/deep/b.py": ""})
-    odd = ["", "\0", "x" * 300, "x/" * 5000, f"{tmp_path}/project/data/", f"{tmp_path}/project/spread"]
+    with zipfile.ZipFile(tmp_path / "project/old.zip", "w") as archive:
+        archive.writestr("c.py", "")
+    assert "old.zip'" in unsent_reason([f"{tmp_path}/project/old.zip/c/"], [])
+    odd = ["", "/", "./", f"{tmp_path}/project/old.zip/d", f"{tmp_path}/project/a.py/e"]
+    odd += ["\0", "x" * 300, "x/" * 5000, f"{tmp_path}/project/data/", f"{tmp_path}/project/spread"]
     assert not unsent_reason(odd, [])
     lookups = [f"{tmp_path}/project/a", f"{tmp_path}/project/spread/"]
     assert f"'{tmp_path}/project/a.py', '{tmp_path}/project/spread'," in unsent_reason(lookups, [])

@@ -13,6 +13,7 @@ from typing import Final
 
 from noria.workflows.jail.links import DETOURS, OUTSIDE, users_path
 from noria.workflows.jail.orders import LOOKUPS_MAX, PRIVATE, STATE
+from noria.workflows.jail.scratch import TEMPORARY
 
 FOLDER: Final = f"{PRIVATE}/lookups"
 NOTES: Final = f"{FOLDER}/notes"
@@ -20,19 +21,27 @@ JAILS_OWN: Final = (PRIVATE, "/packages", "/noria", "/.home/.noria-modules")
 MINOR_VERSIONS: Final = range(6, 24)
 """Each version of Python 3 has its own folder in the user base."""
 OBSERVER: Final = """\
-def _observe(own, moved, notes):
+def _observe(own, moved, earlier, notes):
     import os, sys
     from importlib.machinery import BuiltinImporter, FrozenImporter, PathFinder
 
     own = tuple(folder + "/" for folder in own + (sys.prefix, sys.base_prefix))
     noted = set()
+    # The program may replace these later.
+    open_file, write, close = os.open, os.write, os.close
+
+    def is_outside(path):
+        is_temporary = path.startswith(("/tmp/", "/dev/shm/")) and not path.startswith(earlier)
+        if is_temporary and os.path.isdir(path):
+            return False
+        return path.startswith(moved) or not path.startswith(own)
 
     def outside(entries):
-        paths = (os.path.abspath(entry) for entry in entries)
-        return [path for path in paths if path.startswith(moved) or not (path + "/").startswith(own)]
+        return [path for path in map(os.path.abspath, entries) if is_outside(path + "/")]
 
     def missed(name, path):
-        *parents, last = name.split(".")
+        parents = name.split(".")
+        last = parents.pop()
         entries = list(path or ())
         # A namespace package, whose path is no list, may have a further part in any folder.
         if not isinstance(path, list):
@@ -47,7 +56,8 @@ def _observe(own, moved, notes):
                 return passed
             is_namespace |= bool(spec)
             passed += [os.path.join(folder, last) for folder in outside([entry])]
-        return passed if is_namespace else [place + "/" for place in passed]
+        # The standard library probes Jython's org, which no folder of the user's would serve.
+        return passed if is_namespace or name == "org" else [place + "/" for place in passed]
 
     class NoriaObserver:
         @staticmethod
@@ -58,8 +68,9 @@ def _observe(own, moved, notes):
                 return None
             if new:
                 noted.update(new)
-                with open(notes, "ab") as file:
-                    file.write(os.fsencode("\\0".join(new) + "\\0"))
+                file = open_file(notes, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+                write(file, os.fsencode("\\0".join(new) + "\\0"))
+                close(file)
 
     if not any(getattr(one, "__name__", "") == "NoriaObserver" for one in sys.meta_path):
         sys.meta_path.insert(0, NoriaObserver)
@@ -71,27 +82,36 @@ def _observe(own, moved, notes):
 
 _hidden = _observe(*ARGUMENTS)
 if _hidden:
-    __file__ = _hidden.origin
+    __spec__, __file__, __package__ = _hidden, _hidden.origin, _hidden.parent
+    if _hidden.submodule_search_locations:
+        __path__ = _hidden.submodule_search_locations
     exec(_hidden.loader.get_code(__name__))
 """
-"""A start-up module for any Python. Its finder finds nothing, so imports go on as they would without it.
+"""A start-up module. Its finder finds nothing, so imports go on as they would without it.
+
+Python 2 must be able to parse it, and then ignores its `ImportError`. A temporary folder that the job has
+made holds nothing of the user's.
 
 A noted path has no ending. It ends with a slash if the import has failed, so that a folder would have served.
 """
 
 
 def observe_imports(variables: dict[str, str]) -> None:
-    """Let each Python that starts with these `variables` note its lookups."""
+    """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`."""
     project = os.getcwd()
-    arguments = (project, *JAILS_OWN), (f"{project}/{DETOURS}", f"{project}/{OUTSIDE}"), NOTES
+    moved = f"{project}/{DETOURS}", f"{project}/{OUTSIDE}"
+    earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
     os.mkdir(FOLDER)
     module = Path(FOLDER, "sitecustomize.py")
-    module.write_text(OBSERVER.replace("ARGUMENTS", ascii(arguments)))
-    variables["PYTHONPATH"] = ":".join(filter(None, [FOLDER, variables.get("PYTHONPATH")]))
-    # Rules often replace PYTHONPATH, and others switch the user base off, so the module lies in both.
-    base = variables.setdefault("PYTHONUSERBASE", f"{FOLDER}/user-base")
-    for minor in MINOR_VERSIONS if base.startswith((FOLDER, f"{project}/{STATE}/")) else ():
-        site = f"{base}/lib/python3.{minor}/site-packages"
+    module.write_text(OBSERVER.replace("ARGUMENTS", ascii(((project, *JAILS_OWN), moved, earlier, NOTES))))
+    # A rule may have a default for this variable, so it must stay unset.
+    if path := variables.get("PYTHONPATH"):
+        variables["PYTHONPATH"] = f"{FOLDER}:{path}"
+    # Rules often replace that variable, so the module also lies in each user site.
+    bases = [os.path.expanduser("~/.local")]
+    if (carried := variables.get("PYTHONUSERBASE", "")).startswith(f"{project}/{STATE}/"):
+        bases.append(carried)
+    for site in (f"{base}/lib/python3.{minor}/site-packages" for base in bases for minor in MINOR_VERSIONS):
         os.makedirs(site, exist_ok=True)
         with suppress(FileExistsError):
             os.symlink(module, f"{site}/usercustomize.py")

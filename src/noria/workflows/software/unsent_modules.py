@@ -8,10 +8,13 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Iterable
+from contextlib import suppress
+from functools import lru_cache
 from importlib.machinery import all_suffixes
 from itertools import islice
 from pathlib import Path
 from typing import Final
+from zipimport import zipimporter
 
 from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.files.inputs import PATH_LENGTH_MAX
@@ -33,23 +36,35 @@ def unsent_reason(lookups: list[str], without: Iterable[str]) -> str:
     if len(lookups) > LOOKUPS_MAX:
         return TOO_MANY
     accepted = set(map(os.path.abspath, without))
-    plausible = (one for one in lookups if one.isprintable() and len(one) <= PATH_LENGTH_MAX)
-    found = (path for lookup in plausible for path in _modules_at(lookup))
+    stems = {lookup.removesuffix("/") for lookup in lookups}
+    failed = set(lookups) - stems
+    plain = filter(_is_plain, sorted(stems))
+    found = (path for stem in plain for path in _modules_at(stem, has_failed=f"{stem}/" in failed))
     names = list(islice((path for path in found if accepted.isdisjoint(steps_of(path))), SHOWN_MAX))
     return UNSENT.format(names=some(sorted(set(names)))) if names else ""
 
 
-def _modules_at(lookup: str) -> list[str]:
-    stem = lookup.removesuffix("/")
+def _is_plain(path: str) -> bool:
+    is_normal = path == "/" + os.path.normpath(path).lstrip("/") and path != "/"
+    return is_normal and path.isprintable() and len(path) <= PATH_LENGTH_MAX
+
+
+def _modules_at(stem: str, *, has_failed: bool) -> list[str]:
+    """Return what Python would import at a path without an ending. A mere folder serves only last."""
+    folder, name = os.path.split(stem)
+    with suppress(ImportError, OSError, EOFError, ValueError):
+        archive = zipimporter(folder)
+        return [archive.archive] if archive.find_spec(name) else []
     is_package = any(os.path.isfile(f"{stem}/__init__{ending}") for ending in all_suffixes())  # noqa: PTH113
-    if is_package or (lookup.endswith("/") and _may_have_modules(Path(stem))):
+    if is_package or (has_failed and _may_have_modules(os.path.realpath(stem))):
         return [stem]
     return list(filter(os.path.isfile, (stem + ending for ending in all_suffixes())))
 
 
-def _may_have_modules(folder: Path) -> bool:
+@lru_cache(4096)
+def _may_have_modules(folder: str) -> bool:
     try:
-        names = [path.name for path in islice(folder.rglob("*"), ENTRIES_MAX)]
+        names = [path.name for path in islice(Path(folder).rglob("*"), ENTRIES_MAX)]
     except OSError:
         return False
     return len(names) == ENTRIES_MAX or any(map(inspect.getmodulename, names))
