@@ -82,9 +82,11 @@ def test_only_a_rule_that_misses_a_program_gets_the_activated_environment(tmp_pa
 @pytest.mark.parametrize("programs", [["tool"], pytest.param(["tool", "python"], marks=pytest.mark.long)])
 def test_snakemakes_python_keeps_its_packages_beside_a_later_environment(tmp_path, programs):
     require_jail()
-    rule = (
-        """rule both:\n    output: "both"\n    shell: "(tool; python -c 'import iniconfig') > {output}"\n"""
-    )
+    rule = """
+        rule both:
+            output: "both"
+            shell: "(tool; python -c 'import iniconfig'; echo ${{PYTHONPATH:+set}}) > {output}"
+    """
     files = {f"bin/{name}": f"#!/bin/sh\necho {name} of conda\n" for name in programs}
     folder = project_with(tmp_path, rule, {f"../base/{name}": text for name, text in files.items()})
     for name in files:
@@ -94,7 +96,7 @@ def test_snakemakes_python_keeps_its_packages_beside_a_later_environment(tmp_pat
         variables = {"PATH": f"{PATH}:{tmp_path}/base/bin", "NORIA_CONDA_CHANNELS": channel.option}
         done = snakemake(folder, *IN_JAIL, **variables)
     assert done.returncode == 0, done.stdout
-    assert (folder / "both").read_text() == "tool of conda\n"
+    assert (folder / "both").read_text() == "tool of conda\n" + ("\n" if "python" in programs else "set\n")
 
 
 def _environment_with_tool(prefix: Path, channel: Channel, content=None, **more) -> None:

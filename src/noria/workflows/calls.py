@@ -26,10 +26,7 @@ from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.search_path import (
-    add_outside_modules,
-    modules_in,
-)
+from noria.workflows.software.search_path import add_outside_modules, modules_in
 from noria.workflows.software.session import UserSession
 from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import output_name, plan_step
