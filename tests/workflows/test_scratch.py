@@ -127,7 +127,7 @@ def test_the_scratch_files_of_a_failed_job_count_too(tmp_path):
     assert edit in done.stdout, done.stdout
     assert f"reads failed on Noria: it uses '{home}/half', which an earlier job has left" in done.stdout
     assert f"An earlier job has left '{home}/work' in its scratch space" in done.stdout
-    # In another run, the job itself starts anew, since nobody could delete its files.
+    # A new run hides the job's own scratch files from it, because the user cannot delete them.
     assert "exited with status 3" in snakemake(folder, "breaks", *IN_JAIL, HOME=str(home)).stdout
 
 

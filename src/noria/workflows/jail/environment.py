@@ -47,8 +47,9 @@ def shared_variables(order: JobOrder) -> dict[str, str]:
     variables[PYTHON_VARIABLE] = sys.executable
     variables[HANDLER_VARIABLE] = HANDLER.format(path=shlex.quote(os.path.abspath(NOT_FOUND)))
     variables[JAIL_PYTHON_VARIABLE] = sys.executable
-    for name in CONDA_CONFLICTS if order["has_conda"] else ():
-        variables.pop(name, None)
+    if order["has_conda"]:
+        for name in CONDA_CONFLICTS:
+            variables.pop(name, None)
     if python:
         # The jail's packages do not fit this one.
         variables.pop("PYTHONPATH", None)

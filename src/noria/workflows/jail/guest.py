@@ -201,12 +201,13 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
         "folders": names_of(stand_ins.entered()),
         "programs": sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
-    own = {name: f"{folder}/{name}" for folder, names, _ in order["programs"] for name in names}
+    folders = order["programs"]
+    own = [f"{folder}/{name}" for name in missed["programs"] for folder, names, _ in folders if name in names]
     reasons = {
         SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
         USED: missed["files"],
         ENTERED: missed["folders"],
-        OWN_BUILD: [own[name] for name in missed["programs"] if name in own],
+        OWN_BUILD: own,
         LACKED: missed["programs"],
     }
     texts = [text.format(names=some(names)) for text, names in reasons.items() if names]

@@ -27,8 +27,10 @@ def _observe(own, moved, earlier, notes):
 
     own = tuple(folder + "/" for folder in own + (sys.prefix, sys.base_prefix))
     noted = set()
-    # The program may replace these later.
-    open_file, write, close = os.open, os.write, os.close
+    # The program may replace these functions later.
+    open_file = os.open
+    write = os.write
+    close = os.close
 
     def is_outside(path):
         is_temporary = path.startswith(("/tmp/", "/dev/shm/")) and not path.startswith(earlier)
@@ -43,7 +45,7 @@ def _observe(own, moved, earlier, notes):
         parents = name.split(".")
         last = parents.pop()
         entries = list(path or ())
-        # A namespace package, whose path is no list, may have a further part in any folder.
+        # Only a regular package has a list as its path. Other imports can use any folder of sys.path.
         if not isinstance(path, list):
             entries[:0] = [os.path.join(entry, *parents) for entry in sys.path if isinstance(entry, str)]
         if not outside(entries) or BuiltinImporter.find_spec(name) or FrozenImporter.find_spec(name):
@@ -82,7 +84,9 @@ def _observe(own, moved, earlier, notes):
 
 _hidden = _observe(*ARGUMENTS)
 if _hidden:
-    __spec__, __file__, __package__ = _hidden, _hidden.origin, _hidden.parent
+    __spec__ = _hidden
+    __file__ = _hidden.origin
+    __package__ = _hidden.parent
     if _hidden.submodule_search_locations:
         __path__ = _hidden.submodule_search_locations
     exec(_hidden.loader.get_code(__name__))
@@ -104,7 +108,7 @@ def observe_imports(variables: dict[str, str]) -> None:
     os.mkdir(FOLDER)
     module = Path(FOLDER, "sitecustomize.py")
     module.write_text(OBSERVER.replace("ARGUMENTS", ascii(((project, *JAILS_OWN), moved, earlier, NOTES))))
-    # A rule may have a default for this variable, so it must stay unset.
+    # A rule may have a default for this variable, so an unset one stays unset.
     if path := variables.get("PYTHONPATH"):
         variables["PYTHONPATH"] = f"{FOLDER}:{path}"
     # Rules often replace that variable, so the module also lies in each user site.

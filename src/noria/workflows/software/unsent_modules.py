@@ -18,12 +18,11 @@ from zipimport import zipimporter
 
 from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.files.inputs import PATH_LENGTH_MAX
-from noria.workflows.jail.guest import some
+from noria.workflows.jail.guest import SHOWN_MAX, some
 from noria.workflows.jail.orders import LOOKUPS_MAX
 
 ENTRIES_MAX: Final = 1000
 """A folder with more entries is taken to hold modules, since to search a data folder can take minutes."""
-SHOWN_MAX: Final = 5
 UNSENT: Final = (
     "it imports {names}, which it does not get: add that to the rule's input or to --noria-files. If it can "
     "do without, name that in --noria-without"
