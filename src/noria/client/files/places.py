@@ -196,7 +196,8 @@ class WrittenPlaces:
     def folders(self) -> frozenset[str]:
         """Return the folders that a call needs: the places, their subfolders, and those of named files."""
         existing = [name for name in self.names if (self.base / name).is_dir()]
-        new = (name for name in self.new_folders if not (self.base / name).exists())
+        # A result may create one of these at any moment, so it counts whether or not it exists.
+        new = (name for name in self.new_folders if not (self.base / name).is_file())
         parents = (name.rpartition("/")[0] for name in self.names if "/" in name)
         subfolders = islice(self._subfolders(existing), SUBFOLDERS_MAX)
         return frozenset([*existing, *new, *parents, *subfolders]) - {WHOLE}
