@@ -11,7 +11,9 @@ import pytest
 
 from noria import FileNotWritten, MachineTrouble, MalformedResult
 from noria.client.files import output
+from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder
+from noria.client.files.partials import partial_name
 
 UNIT = bytes(range(32))
 SUFFIX = ".0001020304050607"
@@ -54,6 +56,30 @@ def test_writers_that_race_lose_no_file():
         errors = [each.exception() for each in [threads.submit(write, number) for number in range(8)]]
     assert sum(isinstance(error, FileExistsError) for error in errors) == 7
     assert sorted(saved().values()) == [bytes([number]) for number in range(8)]
+
+
+def test_no_result_arrives_while_a_call_reads_the_folder_that_holds_it(monkeypatch):
+    files = ExecutorFiles(files=["data"], output="data/out")
+    publish = output._publish
+    entered = []
+
+    def published(*arguments):
+        is_new = publish(*arguments)
+        # Only another thread can find the lock taken.
+        entered.append(other.submit(files.steady.acquire, blocking=False).result())
+        assert Path("data/out/a").stat().st_nlink == 1
+        return is_new
+
+    monkeypatch.setattr(output, "_publish", published)
+    with ThreadPoolExecutor(1) as other:
+        files.output.write({"a": b"1"}, UNIT)
+    assert entered == [False]
+
+
+def test_a_file_that_is_still_arriving_is_no_hidden_file_of_the_users():
+    Path("data", partial_name()).touch()
+    Path("data/.secret").touch()
+    assert ExecutorFiles(files=["data"]).snapshot().shared["data"].hidden == ["data/.secret"]
 
 
 @pytest.mark.parametrize("name", ["link", "link/new", "dangling"])

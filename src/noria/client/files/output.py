@@ -103,15 +103,23 @@ class DiskRoom:
 class OutputFolder:
     """The folder for returned files, created with the first of them. Any thread may write.
 
+    No file appears or changes while another thread holds the lock `steady`.
+
     Raises
     ------
     ValueError
         If the folder is or holds the current folder, the home folder or a part of `sys.path`, or is a file.
     """
 
-    def __init__(self, path: str | os.PathLike[str], room: DiskRoom | None = None) -> None:
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        room: DiskRoom | None = None,
+        steady: threading.RLock | None = None,
+    ) -> None:
         self.path = real_path(expanded(path))
         self.room = room or DiskRoom()
+        self._steady = steady or threading.RLock()
         self._lock = threading.Lock()
         self._spellings = DiskSpellings()
         if name := guarded_folders().get(self.path):
@@ -239,11 +247,14 @@ class OutputFolder:
 
         if is_saved(names[0]):
             if data.stamp is not None:
-                data.stamp.renew(folder, names[0])
+                with self._steady:
+                    data.stamp.renew(folder, names[0])
             return names[0]
         with staged(folder, data) as partial:
             for name in names:
-                if _publish(folder, partial, name):
+                with self._steady:
+                    is_new = _publish(folder, partial, name)
+                if is_new:
                     self._spellings.note(place, name)
                     return name
                 if is_saved(name):
@@ -353,6 +364,9 @@ def _publish(folder: int, partial: str, name: str) -> bool:
             # This file system has no hard links, and a rename alone would overwrite.
             os.close(_create(folder, name))
             os.rename(partial, name, src_dir_fd=folder, dst_dir_fd=folder)
+        else:
+            # To lose a name counts as a change of the file, so that cannot wait until a call has listed it.
+            os.unlink(partial, dir_fd=folder)
     except FileExistsError:
         return False
     return True

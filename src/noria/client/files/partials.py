@@ -26,6 +26,11 @@ def partial_name() -> str:
     return f".noria-{_scope()}-{os.getpid()}-{os.urandom(8).hex()}.partial"
 
 
+def is_partial(name: str) -> bool:
+    """Return whether an entry has a `partial_name`."""
+    return _OWNER.fullmatch(name) is not None
+
+
 def remove_abandoned(folder: int) -> None:
     """Remove the beginnings of files that killed runs have left in an open folder."""
     for name in fnmatch.filter(os.listdir(folder), ".noria-*.partial"):

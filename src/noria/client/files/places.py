@@ -182,11 +182,11 @@ class WrittenPlaces:
             os.close(folder)
 
     def is_named_folder(self, path: Path) -> bool:
-        """Return whether a path is one of the places, and a folder."""
-        return (
-            os.path.isdir(path)  # noqa: PTH112
-            and (relative_name(path, self.base) or os.path.relpath(path, self.base)) in self.names
-        )
+        """Return whether a path is one of the places, and a folder, which a result may yet create."""
+        name = os.path.relpath(path, self.base)
+        if os.path.isdir(path):  # noqa: PTH112
+            return (relative_name(path, self.base) or name) in self.names
+        return name in self.new_folders and not os.path.isfile(path)  # noqa: PTH113
 
     def split(self, files: Mapping[str, T]) -> tuple[dict[str, T], dict[str, T]]:
         """Return the files in the places, and the others."""

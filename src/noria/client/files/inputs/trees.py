@@ -8,6 +8,7 @@ import stat
 from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import filterfalse
 from pathlib import Path, PurePath
 from typing import Final, NamedTuple
 
@@ -17,6 +18,7 @@ from noria.client.files.hub.torch_cache import TORCH_SCHEME, is_in_torch_cache
 from noria.client.files.inputs.hashing import Version
 from noria.client.files.inputs.hidden import NO_HIDDEN, HiddenNames
 from noria.client.files.inputs.returned_links import returned_link_to
+from noria.client.files.partials import is_partial
 from noria.work.files.manifest import FILES_MAX, FOLDER_BYTES_MAX
 from noria.work.units.ids import BlobId
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
@@ -189,6 +191,8 @@ def _add(
         except OSError as error:
             raise refusal(shown, f"it cannot be read ({error.strerror})", "repair or remove it") from error
         if names is not None:
+            # A result that is still arriving is none of the user's files.
+            names = list(filterfalse(is_partial, names))
             unsent = {each for each in names if each.startswith(".") and not admits(f"{real}/{each}")}
             tree.hidden += [f"{shown}/{each}" for each in sorted(unsent)]
             visible = [each for each in names if each not in unsent and not skips(f"{real}/{each}")]
