@@ -1,6 +1,7 @@
 """A job that would find another program or module than on the user's machine fails."""
 
 import os
+import shutil
 import site
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from noria.workflows.jail import programs
 from noria.workflows.jail.orders import LOOKUPS_MAX
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.unsent_modules import unsent_reason
@@ -96,6 +98,25 @@ MODULE_FILES = {
     "../../../loose/on_path.py": "X = 'on path'",
 }
 
+STARTS = """
+    rule starts:
+        input: "lib/sitecustomize.py"
+        output: "seen"
+        shell:
+            "exec > {output}; cat $(dirname $(which tool))/adapters || true;"
+            "own() {{ echo exported; }}; export -f own; rev;"
+            "PYTHONPATH=${{PYTHONPATH:-}}:lib python3 divide.py"
+"""
+START_FILES = {
+    "bin/tool": "",
+    "bin/adapters": "adapter\n",
+    "bin/rev": "#!/bin/bash\nown || true",
+    "lib/sitecustomize.py": "import decimal\ndecimal.getcontext().prec = 3",
+    "divide.py": "import contextlib, decimal\nprint(decimal.Decimal(1) / 3)\n"
+    "with contextlib.suppress(ImportError): import forgotten",
+    f"../home/.local/lib/python3.{sys.version_info.minor}/site-packages/forgotten.py": "print('imported')",
+}
+
 
 def _programs(*paths: Path) -> None:
     for path in paths:
@@ -125,10 +146,10 @@ def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, 
     monkeypatch.setenv("PATH", f"{first}:{prefix}/bin:{os.defpath}")
     monkeypatch.setenv("CONDA_PREFIX", str(prefix))
     monkeypatch.chdir(tmp_path)
-    programs = UserPrograms([], has_chosen=False)
+    own = UserPrograms([], has_chosen=False)
     in_prefix = [(str(first), ["both"], "precedes"), (f"{prefix}/bin", ["tool"], "yields")]
-    assert programs.of_job(prefix, is_stated=False) == in_prefix
-    assert programs.of_job(None, is_stated=True) == [(str(first), ["both"], "yields")]
+    assert own.of_job(prefix, is_stated=False) == in_prefix
+    assert own.of_job(None, is_stated=True) == [(str(first), ["both"], "yields")]
     assert UserPrograms([f"../{tmp_path.name}/first"], has_chosen=True).of_job(None, is_stated=False) == []
 
 
@@ -187,3 +208,26 @@ def test_a_miners_lookups_are_bounded_and_find_only_modules(tmp_path):
     assert f"'{tmp_path}/project/a.py', '{tmp_path}/project/spread'," in unsent_reason(lookups, [])
     assert not unsent_reason(lookups, [f"{tmp_path}/project"])
     assert "shorten" in unsent_reason([""] * (LOOKUPS_MAX + 1), [])
+
+
+def test_sent_programs_and_the_start_of_python_are_as_on_this_machine(tmp_path):
+    require_jail()
+    results = []
+    for words in ["--cores", "1"], [*IN_JAIL, "--noria-files=bin"]:
+        folder = project_with(tmp_path, STARTS, START_FILES)
+        for name in "tool", "rev":
+            (folder / "bin" / name).chmod(0o755)
+        done = snakemake(folder, *words, PATH=f"{folder}/bin:{PATH}", HOME=f"{tmp_path}/home")
+        assert done.returncode == 0, done.stdout
+        results.append((folder / "seen").read_text())
+        (folder / "seen").unlink()
+    assert results[1] == results[0]
+    assert results[1].startswith("adapter\nexported\n0.333\n")
+
+
+def test_a_sent_folder_does_not_show_a_program_that_the_users_system_hides(tmp_path, monkeypatch):
+    monkeypatch.setattr(programs, "FOLDER", f"{tmp_path}/laid")
+    _programs(tmp_path / "sent/tool", tmp_path / "sent/hidden")
+    search = programs.lay_programs([(f"{tmp_path}/sent", ["tool"], "precedes")], os.defpath, os.devnull)
+    assert shutil.which("tool", path=search)
+    assert not shutil.which("hidden", path=search)

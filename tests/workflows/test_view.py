@@ -188,3 +188,15 @@ def test_the_guides_slurm_array_runs(tmp_path):
     local = commands.replace("--native", "--native --local")
     subprocess.run(["sh", "-ec", local], cwd=folder, env=variables, check=True, timeout=120)
     assert [path.read_text() for path in sorted(folder.glob("out/task-*"))] == ["1\n", "2\n", "3\n"]
+
+
+def test_a_linked_folder_from_which_nothing_is_sent_has_its_files(tmp_path):
+    snakefile = """
+        rule lists:
+            output: "listed"
+            shell: "ls $(echo war | rev) > {output}"
+    """
+    folder = project_with(tmp_path, snakefile, {"../disk/a.csv": "1", "../disk/b.csv": "2"})
+    (folder / "raw").symlink_to("../disk")
+    done = snakemake(folder, *IN_JAIL)
+    assert (folder / "listed").read_text() == "a.csv\nb.csv\n", done.stdout

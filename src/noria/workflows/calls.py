@@ -142,6 +142,7 @@ class CallPlanner:
             variables=session.variables,
             python_path=[] if stated else list(map(str, self._session.python_path)),
             programs=self._programs.of_job(environment and environment.prefix, is_stated=bool(stated)),
+            lacks_user_site=self._programs.lacks_user_site,
             checks_paths=not self._settings.any_paths,
             umask=self._session.umask,
             expected=files.expected,

@@ -129,9 +129,14 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
         starts = digests_of(
             name for name in order["growing"] if os.path.isfile(name) and os.path.getsize(name)
         )
+        # The worker would report the files in a folder that others can read as lost results.
+        os.mkdir(PRIVATE, 0o700)
+        base = shared_variables(order)
+        base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
         _lay_stand_ins(order, stand_ins, links, scratch)
+        observe_imports(base, lacks_user_site=order["lacks_user_site"])
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
-        measures = _run_watched(order, stand_ins, names_of)
+        measures = _run_watched(order, base, stand_ins, names_of)
         removed, remoded = stand_ins.altered()
         gone = names_of(removed) + [name for name in sent if not os.path.lexists(name)]
         made = statuses(name for name in products if name not in led)
@@ -173,13 +178,10 @@ def _lay_stand_ins(order: JobOrder, stand_ins: StandIns, links: ProjectLinks, sc
     scratch.watch()
 
 
-def _run_watched(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> list[list[Measure]]:
+def _run_watched(
+    order: JobOrder, base: dict[str, str], stand_ins: StandIns, names_of: Naming
+) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
-    # The worker would report the files in a folder that others can read as lost results.
-    os.mkdir(PRIVATE, 0o700)
-    base = shared_variables(order)
-    base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
-    observe_imports(base)
     earlier = _processes()
     try:
         # On a disk that cannot tell, the job must be repeated in any case.

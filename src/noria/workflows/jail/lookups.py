@@ -7,6 +7,7 @@ failed import would so take its fallback unnoticed. Only the client knows whethe
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -17,14 +18,18 @@ from noria.workflows.jail.scratch import TEMPORARY
 
 FOLDER: Final = f"{PRIVATE}/lookups"
 NOTES: Final = f"{FOLDER}/notes"
+BOOTSTRAP: Final = "/noria/kit.zip"
+"""No step needs the call's bootstrap, whose ``sitecustomize`` would hide a rule's."""
 JAILS_OWN: Final = (PRIVATE, "/packages", "/noria", "/.home/.noria-modules")
 MINOR_VERSIONS: Final = range(6, 24)
 """Each version of Python 3 has its own folder in the user base."""
 OBSERVER: Final = """\
-def _observe(own, moved, earlier, notes):
+def _observe(own, moved, earlier, notes, unread):
     import os, sys
     from importlib.machinery import BuiltinImporter, FrozenImporter, PathFinder
 
+    if unread.get(sys.prefix) in sys.path:
+        sys.path.remove(unread[sys.prefix])
     own = tuple(folder + "/" for folder in own + (sys.prefix, sys.base_prefix))
     noted = set()
     # The program may replace these functions later.
@@ -100,25 +105,33 @@ A noted path has no ending. It ends with a slash if the import has failed, so th
 """
 
 
-def observe_imports(variables: dict[str, str]) -> None:
+def observe_imports(variables: dict[str, str], *, lacks_user_site: bool) -> None:
     """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`."""
     project = os.getcwd()
     moved = f"{project}/{DETOURS}", f"{project}/{OUTSIDE}"
     earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
+    bases = [os.path.expanduser("~/.local")]
+    # The jail's Python must not search a folder that the user's own ignores.
+    unread = {sys.prefix: _site_in(bases[0], sys.version_info.minor)} if lacks_user_site else {}
+    arguments = (project, *JAILS_OWN), moved, earlier, NOTES, unread
     os.mkdir(FOLDER)
     module = Path(FOLDER, "sitecustomize.py")
-    module.write_text(OBSERVER.replace("ARGUMENTS", ascii(((project, *JAILS_OWN), moved, earlier, NOTES))))
+    module.write_text(OBSERVER.replace("ARGUMENTS", ascii(arguments)))
     # A rule may have a default for this variable, so an unset one stays unset.
     if path := variables.get("PYTHONPATH"):
-        variables["PYTHONPATH"] = f"{FOLDER}:{path}"
+        others = [entry for entry in path.split(":") if entry != BOOTSTRAP]
+        variables["PYTHONPATH"] = ":".join([FOLDER, *others])
     # Rules often replace that variable, so the module also lies in each user site.
-    bases = [os.path.expanduser("~/.local")]
     if (carried := variables.get("PYTHONUSERBASE", "")).startswith(f"{project}/{STATE}/"):
         bases.append(carried)
-    for site in (f"{base}/lib/python3.{minor}/site-packages" for base in bases for minor in MINOR_VERSIONS):
+    for site in (_site_in(base, minor) for base in bases for minor in MINOR_VERSIONS):
         os.makedirs(site, exist_ok=True)
         with suppress(FileExistsError):
             os.symlink(module, f"{site}/usercustomize.py")
+
+
+def _site_in(base: str, minor: int) -> str:
+    return f"{base}/lib/python3.{minor}/site-packages"
 
 
 def noted_lookups(users_home: str) -> list[str]:

@@ -128,6 +128,8 @@ class JobOrder(TypedDict):
         The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
     programs
         The user's own, which get stand-ins on ``PATH``.
+    lacks_user_site
+        Whether the user's ``python3``, for which the jail's stands, does not search the user site.
     checks_paths
         Whether the job fails if it shows the path at which a jail keeps an outside file.
     expected
@@ -154,6 +156,7 @@ class JobOrder(TypedDict):
     variables: dict[str, str]
     python_path: list[str]
     programs: list[ProgramFolder]
+    lacks_user_site: bool
     checks_paths: bool
     umask: int
     expected: list[str]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterable
+import shutil
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +16,6 @@ from noria.workflows.jail.orders import PRIVATE, ProgramFolder
 
 FOLDER: Final = f"{PRIVATE}/programs"
 PROGRAM: Final = """\
-#!/bin/sh
 name=${{0##*/}}
 test -x {folder}/"$name" && exec {folder}/"$name" "$@"
 printf '%s\\n' "$name" >> {notes}
@@ -24,29 +23,49 @@ exit 127
 """
 """The job may have the program at the user's path, among its files or from the machine's owner."""
 PYTHON: Final = f"""\
-#!/bin/sh
 PYTHONPATH="${{PYTHONPATH:+$PYTHONPATH:}}${SEARCH_VARIABLE}" exec "${PYTHON_VARIABLE}" "$@"
 """
 """Starts the jail's Python with the packages beside Snakemake, although a conda environment has another."""
 
 
 def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
-    """Lay stand-ins that write their names to the file `notes`. Return the `search` path with them."""
-    entries = search.split(":")
-    # The rest of the path belongs to the machine.
-    brought = [one for one in entries if one.startswith(("/packages/", "/noria/", f"{os.getcwd()}/"))]
-    provided = _names_in(brought)
+    """Lay stand-ins that write their names to the file `notes`. Return the `search` path with them.
+
+    This must precede the stand-ins for files, since it would take those for programs, and enter their traps.
+    """
     first = f"{FOLDER}/bin"
     os.makedirs(first)
+    entries = [first, *search.split(":")]
+    # The rest of the path belongs to the machine.
+    brought = [one for one in entries if one.startswith(("/packages/", "/noria/", f"{os.getcwd()}/"))]
+    provided = {name for folder in brought for name in _names_in(folder)}
+    # Dash drops exported functions. With -p, bash passes them on, but runs neither them nor BASH_ENV.
+    bash = shutil.which("bash", path=os.defpath)
+    head = f"#!{bash} -p\n" if bash else "#!/bin/sh\n"
     for index, (folder, names, role) in enumerate(folders):
+        needed = set(names) - provided if role == "yields" else set(names)
+        # Rules look for a tool's data beside the path that `which` shows, so a sent one keeps its own.
+        added = _added_by(folder, entries)
+        if added and added <= needed:
+            entries.append(folder)
+            needed -= added
         script = Path(FOLDER, str(index))
         failing = PROGRAM.format(folder=shlex.quote(folder), notes=shlex.quote(notes))
-        script.write_text(PYTHON if role == "python" else failing)
+        script.write_text(head + (PYTHON if role == "python" else failing))
         script.chmod(0o755)
-        for name in set(names) - provided if role == "yields" else names:
+        for name in needed:
             os.symlink(script, f"{first}/{name}")
-    return f"{first}:{search}" if folders else search
+    return ":".join(entries) if folders else search
 
 
-def _names_in(folders: Iterable[str]) -> set[str]:
-    return {name for folder in filter(os.path.isdir, folders) for name in os.listdir(folder)}
+def _added_by(folder: str, entries: list[str]) -> set[str]:
+    """Return the programs that a shell would find in a folder after these entries of its path."""
+    present = (name for name in _names_in(folder) if shutil.which(f"{folder}/{name}"))
+    return {name for name in present if not shutil.which(name, path=":".join(entries))}
+
+
+def _names_in(folder: str) -> list[str]:
+    try:
+        return os.listdir(folder)
+    except OSError:
+        return []

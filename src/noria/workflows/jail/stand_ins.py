@@ -101,7 +101,8 @@ class StandIns:
         for name, size, mode, time_ns in listing:
             try:
                 if (parent := os.path.dirname(name)) not in parents:
-                    os.makedirs(parent, exist_ok=True)
+                    # A detour through which nothing is sent still leads nowhere.
+                    os.makedirs(os.path.realpath(parent), exist_ok=True)
                     parents.add(parent)
                 self._lay_path(name, size, mode, time_ns)
             except OSError as error:

@@ -36,6 +36,8 @@ class UserPrograms:
         self._has_chosen = has_chosen
         self._launching = launching_prefix()
         self.of_job = cache(self._of_job)
+        is_first = _is_same(Path(sys.executable), shutil.which("python3"))
+        self.lacks_user_site = is_first and not site.ENABLE_USER_SITE
 
     def _of_job(self, prefix: Path | None, *, is_stated: bool) -> list[ProgramFolder]:
         """Return the programs for a job whose environment has a `prefix` on this machine, if any."""
