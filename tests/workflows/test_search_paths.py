@@ -1,7 +1,6 @@
 """A job that would find another program or module than on the user's machine fails."""
 
 import os
-import shutil
 import site
 import subprocess
 import sys
@@ -10,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from noria.workflows.jail import programs
 from noria.workflows.jail.orders import LOOKUPS_MAX
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.unsent_modules import unsent_reason
@@ -30,6 +28,9 @@ PROGRAMS = """
     rule accepted:
         output: "accepted"
         shell: "seq 2 | tac > {output}"
+    rule excluded:
+        output: "excluded"
+        shell: "(near; command -v fast-zip || echo none) > {output}"
     rule sent:
         output: "sent"
         shell: "own-copy > {output}"
@@ -130,12 +131,14 @@ def test_a_rule_that_starts_one_of_the_users_programs_fails(tmp_path):
     folder = project_with(tmp_path, PROGRAMS, {"probe.py": PROBE})
     own = tmp_path / "own $tools"
     _programs(*(own / name for name in ("rev", "fast-sum", "tac", "own-copy")))
-    options = f"--noria-without={own}/tac", f"--noria-files={own}/own-copy", "--keep-going"
-    rules = "piped", "probed", "only_named", "accepted", "sent"
-    done = snakemake(folder, *rules, *IN_JAIL, *options, PATH=f"{own}:{PATH}")
+    _programs(folder / "bin/near", folder / "bin/fast-zip")
+    (folder / "bin/fast-zip").write_bytes(bytes(1 << 20))
+    options = f"--noria-without={own}/tac,bin/fast-zip", f"--noria-files={own}/own-copy,bin/near"
+    rules = "piped", "probed", "only_named", "accepted", "sent", "excluded"
+    done = snakemake(folder, *rules, *IN_JAIL, *options, "--keep-going", PATH=f"{own}:{folder}/bin:{PATH}")
     assert f"piped failed on Noria: it starts your '{own}/rev'" in done.stdout, done.stdout
     assert f"probed failed on Noria: it starts your '{own}/fast-sum'" in done.stdout
-    assert [(folder / name).read_text() for name in rules[2:]] == ["rev\n", "2\n1\n", "own\n"]
+    assert [(folder / name).read_text() for name in rules[2:]] == ["rev\n", "2\n1\n", "own\n", "own\nnone\n"]
 
 
 def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, monkeypatch):
@@ -147,9 +150,9 @@ def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, 
     monkeypatch.setenv("CONDA_PREFIX", str(prefix))
     monkeypatch.chdir(tmp_path)
     own = UserPrograms([], has_chosen=False)
-    in_prefix = [(str(first), ["both"], "precedes"), (f"{prefix}/bin", ["tool"], "yields")]
+    in_prefix = [(str(first), ["both"], "precedes", False), (f"{prefix}/bin", ["tool"], "yields", False)]
     assert own.of_job(prefix, is_stated=False) == in_prefix
-    assert own.of_job(None, is_stated=True) == [(str(first), ["both"], "yields")]
+    assert own.of_job(None, is_stated=True) == [(str(first), ["both"], "yields", False)]
     assert UserPrograms([f"../{tmp_path.name}/first"], has_chosen=True).of_job(None, is_stated=False) == []
 
 
@@ -163,9 +166,9 @@ def test_the_python_and_the_tools_of_another_environment_are_the_users_own(tmp_p
     monkeypatch.setattr(site, "ENABLE_USER_SITE", True)
     monkeypatch.setattr(site, "USER_BASE", str(links.parent))
     assert sorted(UserPrograms([], has_chosen=False).of_job(None, is_stated=False)) == [
-        (str(links), ["installed"], "yields"),
-        (str(links), ["tool"], "precedes"),
-        (str(venv), ["python"], "precedes"),
+        (str(links), ["installed"], "yields", False),
+        (str(links), ["tool"], "precedes", False),
+        (str(venv), ["python"], "precedes", False),
     ]
 
 
@@ -223,11 +226,3 @@ def test_sent_programs_and_the_start_of_python_are_as_on_this_machine(tmp_path):
         (folder / "seen").unlink()
     assert results[1] == results[0]
     assert results[1].startswith("adapter\nexported\n0.333\n")
-
-
-def test_a_sent_folder_does_not_show_a_program_that_the_users_system_hides(tmp_path, monkeypatch):
-    monkeypatch.setattr(programs, "FOLDER", f"{tmp_path}/laid")
-    _programs(tmp_path / "sent/tool", tmp_path / "sent/hidden")
-    search = programs.lay_programs([(f"{tmp_path}/sent", ["tool"], "precedes")], os.defpath, os.devnull)
-    assert shutil.which("tool", path=search)
-    assert not shutil.which("hidden", path=search)

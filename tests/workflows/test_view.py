@@ -75,6 +75,34 @@ DIFFERING = """
         output: "counts"
         shell: "ls $(echo ynam | rev) | wc -l > {output}"
 """
+AROUND = """
+    workdir: "run"
+    disk = os.path.join(os.path.dirname(workflow.basedir), "disk")
+    config["lists"] = {"masked": f"{disk}/masked.bed", "private": f"{disk}/private.bed"}
+    rule looks:
+        input: "../reference"
+        output: "looked"
+        script: "scripts/look.py"
+    rule returns:
+        input: workflow.basedir + "/unused/../reference"
+        output: "returned"
+        run: Path(output[0]).write_text(Path(input[0]).read_text())
+    rule follows:
+        input: "raw/../notes"
+        output: "followed"
+        shell: "cp {input} {output}"
+"""
+LOOK = """\
+import os
+paths = [snakemake.input[0] + ".bwt", snakemake.config["lists"]["masked"]]
+print(os.listdir("war"[::-1]), *map(os.path.exists, paths), end="", file=open(snakemake.output[0], "w"))
+"""
+AROUND_FILES = {
+    "scripts/look.py": LOOK,
+    "reference": "reference",
+    **dict.fromkeys(["reference.bwt", "unused/a", "run/notes", "../disk/raw/a.csv", "../disk/notes"], "1"),
+    **dict.fromkeys(["../disk/masked.bed", "../disk/private.bed"], "1"),
+}
 FILES = {
     "data/a": "a\n",
     "kept": "kept\n",
@@ -190,13 +218,11 @@ def test_the_guides_slurm_array_runs(tmp_path):
     assert [path.read_text() for path in sorted(folder.glob("out/task-*"))] == ["1\n", "2\n", "3\n"]
 
 
-def test_a_linked_folder_from_which_nothing_is_sent_has_its_files(tmp_path):
-    snakefile = """
-        rule lists:
-            output: "listed"
-            shell: "ls $(echo war | rev) > {output}"
-    """
-    folder = project_with(tmp_path, snakefile, {"../disk/a.csv": "1", "../disk/b.csv": "2"})
-    (folder / "raw").symlink_to("../disk")
-    done = snakemake(folder, *IN_JAIL)
-    assert (folder / "listed").read_text() == "a.csv\nb.csv\n", done.stdout
+def test_paths_around_the_working_folder_are_found_or_refused(tmp_path):
+    folder = project_with(tmp_path, AROUND, AROUND_FILES)
+    (folder / "run/raw").symlink_to("../../disk/raw")
+    done = snakemake(folder, *IN_JAIL, "--keep-going", "looks", "returns", "follows")
+    assert (folder / "run/looked").read_text() == "['a.csv'] True True", done.stdout
+    assert "private.bed" not in done.stdout
+    assert (folder / "run/returned").read_text() == "reference"
+    assert f"has '..' after a link, which no job follows: write '{tmp_path}/disk/notes'" in done.stdout

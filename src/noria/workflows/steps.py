@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import inspect
 import os
+import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -24,7 +25,14 @@ from snakemake.utils import format as format_like_snakemake
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.inputs import normal_name, quoted_in, strings_in, words_of
+from noria.workflows.files.inputs import (
+    is_outside,
+    normal_name,
+    quoted_in,
+    strings_in,
+    strings_under,
+    words_of,
+)
 from noria.workflows.files.listing import STATE, is_inside
 from noria.workflows.jail.orders import RuleStep
 from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
@@ -36,6 +44,8 @@ THREAD_VARIABLES: Final = tuple(
 SCRATCH_VARIABLES: Final = ("TMPDIR", "TMP", "TEMPDIR", "TEMP")
 CACHED: Final = f"{STATE}/sources"
 """A jail's name for Snakemake's cache of sources, into which ``workflow.source_path`` points."""
+KEY: Final = re.compile(r"[\[$](\w+)")
+"""An unquoted key, as in ``{config[genome]}``, or in R's ``config$genome``."""
 LOCAL: Final = "make the rule local with `localrule: True`"
 
 
@@ -94,6 +104,9 @@ def plan_step(job: Any) -> PlannedStep:
     shell_text = "\n".join([shell._process_prefix or "", first.shell_text])
     code = f"{shell_text}\n{first.source}"
     words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
+    words |= _configured_paths(job, first)
+    # The folders through which these lead must exist too.
+    words.update(file for file in (*arguments["input"], *arguments["output"]) if "/.." in file)
     cached_names = list(map(normal_name, cached.values()))
     return PlannedStep(step, code, words, list(first.paths), cached_names, first.is_python)
 
@@ -117,6 +130,19 @@ def tmpdir_of(job: Any) -> str:
     return f"/tmp/tmpdir-{hashlib.sha256(os.fsencode(name)).hexdigest()[:12]}"
 
 
+def _configured_paths(job: Any, command: RuleCommand) -> set[str]:
+    """Return the outside paths that a script or block may take from the configuration.
+
+    Those in the project have stand-ins, and need not be guessed.
+    """
+    if not job.is_run and "config" not in command.source:
+        return set()
+    # Each string of a block is a line of its shell text.
+    keys = {*quoted_in(command.source), *command.shell_text.splitlines(), *job.wildcards}
+    keys.update(KEY.findall(command.source + command.shell_text))
+    return set(filter(is_outside, strings_under(job.dag.workflow.config, keys)))
+
+
 def _refuse_unsupported(job: Any) -> None:
     methods = job.dag.workflow.deployment_settings.deployment_method
     # Without these methods, a local run ignores the directives too.
@@ -136,6 +162,11 @@ def _refuse_unsupported(job: Any) -> None:
         raise RuleRefused(f"Noria runs no service() outputs: {LOCAL}, like those that use it")
     if any(file.is_storage and not file.storage_object.retrieve for file in (*job.input, *job.output)):
         raise RuleRefused(f"it reads or writes a storage itself: drop retrieve=False, or {LOCAL}")
+    for path in (str(file) for file in (*job.input, *job.products()) if "/.." in file):
+        if (real := os.path.realpath(path)) != os.path.realpath(normal_name(path)):
+            raise RuleRefused(
+                f"its path {path!r} has '..' after a link, which no job follows: write {real!r}"
+            )
 
 
 def _variables(threads: int, scratch: str) -> dict[str, str]:

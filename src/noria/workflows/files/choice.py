@@ -26,6 +26,7 @@ from noria.workflows.files.listing import (
     folders_outside,
     is_inside,
     list_project,
+    rows_above,
     rows_of,
 )
 from noria.workflows.files.misses import MissedPaths
@@ -171,8 +172,10 @@ class FileChooser:
         whole = _with_real_names(sent | self._shared | named.listed)
         own = _with_real_names(products)
         ways = {step for name in sent | products for step in steps_of(name)}
-        outside = folders_outside([*sent, *products, *(f"{name}/entry" for name in named.outside & ways)])
+        entered = (named.outside & ways) | named.passed
+        outside = folders_outside([*sent, *products, *(f"{name}/entry" for name in entered)])
         listing = list_project(whole | own | named.files, own, whole, self._without, outside)
+        listing.rows += rows_above(sent | products, own, self._without)
         if listing.overflows:
             raise RuleRefused(
                 f"the project has over {ENTRIES_MAX:,} files, such as those in {listing.overflows!r}: "

@@ -9,7 +9,7 @@ import glob
 import json
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -41,6 +41,7 @@ QUOTED: Final = re.compile(r""""([^"\n\x00]+)"|'([^'\n\x00]+)'""")
 PATTERN: Final = re.compile(r"(?=.*[*?])(?=.*[./])(?=.*\w)")
 """A word with a wildcard that is more than an operator."""
 AT_HOME: Final = re.compile(r"(~|\$HOME)/+(.*)")
+RETURN: Final = re.compile(r"/\.\.(?=/|\Z)")
 SEPARATOR: Final = re.compile(r"[/._-]")
 MATCHES_MAX: Final = 1000
 CODE_BYTES_MAX: Final = 1 << 20
@@ -63,6 +64,8 @@ class NamedPaths:
         The scripts among the files, without those that only lie beside one.
     outside
         The others. They are not sent, because they may be the machine's own, or a data set that it offers.
+    passed
+        The folders that a path enters, and leaves again with ``..``.
     words
         All that may be a name in the code, whether or not it exists.
     """
@@ -72,6 +75,7 @@ class NamedPaths:
     listed: set[str] = field(default_factory=set)
     code: set[str] = field(default_factory=set)
     outside: set[str] = field(default_factory=set)
+    passed: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
 
     def add_code(self, name: str) -> None:
@@ -125,6 +129,21 @@ def strings_in(value: object) -> Iterator[str]:
     elif isinstance(value, dict | list | tuple):
         for item in value.values() if isinstance(value, dict) else value:
             yield from strings_in(item)
+
+
+def strings_under(value: object, keys: Container[str]) -> Iterator[str]:
+    """Yield those of `strings_in` that some `keys` reach in nested dictionaries."""
+    if not isinstance(value, dict):
+        yield from strings_in(value)
+        return
+    for key, item in value.items():
+        if str(key) in keys:
+            yield from strings_under(item, keys)
+
+
+def is_outside(word: str) -> bool:
+    """Return whether a word would name a path outside the project."""
+    return bool(AT_HOME.match(word)) or not is_inside(normal_name(word))
 
 
 def starts_of(name: str) -> set[str]:
@@ -214,6 +233,7 @@ def _add_word(named: NamedPaths, word: str) -> None:
         word = f"{Path.cwd()}/{real}" if is_inside(real) else f"{Path.home()}/{found[2]}"
     for path in _matches(word):
         name = normal_name(path)
+        named.passed.update(normal_name(path[: found.start()]) for found in RETURN.finditer(path))
         if not is_inside(name):
             # A word such as /run/ is more often a pattern of awk or sed.
             if name.strip("/").count("/"):

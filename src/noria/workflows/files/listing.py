@@ -101,8 +101,25 @@ def list_project(
 
 def rows_of(names: Iterable[str]) -> list[Listed]:
     """Return the rows of those paths that are files."""
-    statuses = {name: Path(name).stat() for name in filter(os.path.isfile, names)}
-    return [(name, one.st_size, one.st_mode & 0o777, one.st_mtime_ns) for name, one in statuses.items()]
+    rows = []
+    for name in names:
+        # Another job's temporary output may vanish meanwhile.
+        with suppress(OSError):
+            status = Path(name).stat()
+            if stat.S_ISREG(status.st_mode):
+                rows.append((name, status.st_size, status.st_mode & 0o777, status.st_mtime_ns))
+    return rows
+
+
+def rows_above(names: Iterable[str], products: Collection[str], without: Collection[str]) -> list[Listed]:
+    """Return the rows of the files beside those paths whose folders hold the project.
+
+    The folders beside them are left out, since they are often other projects.
+    """
+    parents = (one for one in _parents_outside(names) if str(one) not in without)
+    above = sorted(str(one) for one in parents if Path.cwd().is_relative_to(one.resolve()))
+    entries = (entry.path for folder in above for entry in _entries(folder, ENTRIES_MAX) or ())
+    return rows_of(name for name in entries if name not in products)
 
 
 def is_inside(name: str) -> bool:
@@ -111,10 +128,15 @@ def is_inside(name: str) -> bool:
 
 
 def folders_outside(names: Iterable[str]) -> set[str]:
+    """Return the folders of those paths that lie outside the project, except such as hold it."""
+    return {str(one) for one in _parents_outside(names) if not Path.cwd().is_relative_to(one.resolve())}
+
+
+def _parents_outside(names: Iterable[str]) -> list[Path]:
     """Return the folders of those paths that lie outside the project, except such as hold all a user has."""
-    wide = (Path.cwd(), Path.home().resolve(), Path(tempfile.gettempdir()).resolve())
+    wide = (Path.home().resolve(), Path(tempfile.gettempdir()).resolve())
     parents = {Path(name).parent for name in names if not is_inside(name)}
-    return {str(one) for one in parents if not any(each.is_relative_to(one.resolve()) for each in wide)}
+    return [one for one in parents if not any(each.is_relative_to(one.resolve()) for each in wide)]
 
 
 def _entries(folder: str, count: int) -> list[os.DirEntry[str]] | None:

@@ -204,7 +204,9 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
         "programs": sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     folders = order["programs"]
-    own = [f"{folder}/{name}" for name in missed["programs"] for folder, names, _ in folders if name in names]
+    own = [
+        f"{folder}/{name}" for name in missed["programs"] for folder, names, *_ in folders if name in names
+    ]
     reasons = {
         SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
         USED: missed["files"],

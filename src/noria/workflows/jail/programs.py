@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -38,15 +39,14 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
     entries = [first, *search.split(":")]
     # The rest of the path belongs to the machine.
     brought = [one for one in entries if one.startswith(("/packages/", "/noria/", f"{os.getcwd()}/"))]
-    provided = {name for folder in brought for name in _names_in(folder)}
+    provided = _names_in(brought)
     # Dash drops exported functions. With -p, bash passes them on, but runs neither them nor BASH_ENV.
     bash = shutil.which("bash", path=os.defpath)
     head = f"#!{bash} -p\n" if bash else "#!/bin/sh\n"
-    for index, (folder, names, role) in enumerate(folders):
+    for index, (folder, names, role, is_whole) in enumerate(folders):
         needed = set(names) - provided if role == "yields" else set(names)
         # Rules look for a tool's data beside the path that `which` shows, so a sent one keeps its own.
-        added = _added_by(folder, entries)
-        if added and added <= needed:
+        if is_whole and (added := _added_by(folder, needed, entries)):
             entries.append(folder)
             needed -= added
         script = Path(FOLDER, str(index))
@@ -58,14 +58,11 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
     return ":".join(entries) if folders else search
 
 
-def _added_by(folder: str, entries: list[str]) -> set[str]:
-    """Return the programs that a shell would find in a folder after these entries of its path."""
-    present = (name for name in _names_in(folder) if shutil.which(f"{folder}/{name}"))
+def _added_by(folder: str, names: set[str], entries: list[str]) -> set[str]:
+    """Return those programs that a shell would find in a folder after these entries of its path."""
+    present = (name for name in names if shutil.which(f"{folder}/{name}"))
     return {name for name in present if not shutil.which(name, path=":".join(entries))}
 
 
-def _names_in(folder: str) -> list[str]:
-    try:
-        return os.listdir(folder)
-    except OSError:
-        return []
+def _names_in(folders: Iterable[str]) -> set[str]:
+    return {name for folder in filter(os.path.isdir, folders) for name in os.listdir(folder)}

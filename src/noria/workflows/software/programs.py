@@ -48,7 +48,11 @@ class UserPrograms:
         for path in _first_programs({Path(one, "bin") for one in former if one}):
             if self._without.isdisjoint([path, path.parent]) and _is_own(path):
                 groups[str(path.parent), _role_of(path, prefix, is_replaced=is_replaced)].append(path.name)
-        return [(folder, names, role) for (folder, role), names in groups.items() if role]
+        return [
+            (folder, names, role, len(names) == len(_programs_in(Path(folder))))
+            for (folder, role), names in groups.items()
+            if role
+        ]
 
 
 def _first_programs(skipped: Collection[Path]) -> list[Path]:
@@ -56,11 +60,16 @@ def _first_programs(skipped: Collection[Path]) -> list[Path]:
     found: dict[str, Path] = {}
     folders = (Path(os.path.abspath(entry)) for entry in os.get_exec_path())  # noqa: PTH100 - it keeps links
     for folder in (one for one in folders if one not in skipped):
-        with suppress(OSError):
-            for path in folder.iterdir():
-                if path.name not in found and os.access(path, os.X_OK) and os.path.isfile(path):  # noqa: PTH113
-                    found[path.name] = path
+        for path in _programs_in(folder):
+            found.setdefault(path.name, path)
     return list(found.values())
+
+
+def _programs_in(folder: Path) -> list[Path]:
+    try:
+        return [path for path in folder.iterdir() if os.access(path, os.X_OK) and os.path.isfile(path)]  # noqa: PTH113
+    except OSError:
+        return []
 
 
 def _is_own(path: Path) -> bool:
