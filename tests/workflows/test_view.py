@@ -78,6 +78,7 @@ DIFFERING = """
 AROUND = """
     workdir: "run"
     disk = os.path.join(os.path.dirname(workflow.basedir), "disk")
+    config["title"] = f"{disk}/raw"
     config["lists"] = {"masked": f"{disk}/masked.bed", "private": f"{disk}/private.bed"}
     rule looks:
         input: "../reference"
@@ -95,6 +96,7 @@ AROUND = """
 LOOK = """\
 import os
 paths = [snakemake.input[0] + ".bwt", snakemake.config["lists"]["masked"]]
+print(snakemake.config["title"])
 print(os.listdir("war"[::-1]), *map(os.path.exists, paths), end="", file=open(snakemake.output[0], "w"))
 """
 AROUND_FILES = {
@@ -221,8 +223,9 @@ def test_the_guides_slurm_array_runs(tmp_path):
 def test_paths_around_the_working_folder_are_found_or_refused(tmp_path):
     folder = project_with(tmp_path, AROUND, AROUND_FILES)
     (folder / "run/raw").symlink_to("../../disk/raw")
-    done = snakemake(folder, *IN_JAIL, "--keep-going", "looks", "returns", "follows")
+    options = *IN_JAIL, "--keep-going", f"--noria-without={tmp_path}/disk/raw"
+    done = snakemake(folder, "looks", "returns", "follows", *options)
     assert (folder / "run/looked").read_text() == "['a.csv'] True True", done.stdout
-    assert "private.bed" not in done.stdout
+    assert f"looks reads '{tmp_path}/disk/masked.bed', so it runs again" in done.stdout
     assert (folder / "run/returned").read_text() == "reference"
     assert f"has '..' after a link, which no job follows: write '{tmp_path}/disk/notes'" in done.stdout

@@ -9,6 +9,7 @@ import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import dropwhile
 from pathlib import Path
 from types import FunctionType
 from typing import Any, Final
@@ -105,8 +106,8 @@ def plan_step(job: Any) -> PlannedStep:
     code = f"{shell_text}\n{first.source}"
     words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
     words |= _configured_paths(job, first)
-    # The folders through which these lead must exist too.
-    words.update(file for file in (*arguments["input"], *arguments["output"]) if "/.." in file)
+    # The folders that these pass must exist too.
+    words.update(_paths_with_returns(job))
     cached_names = list(map(normal_name, cached.values()))
     return PlannedStep(step, code, words, list(first.paths), cached_names, first.is_python)
 
@@ -143,6 +144,12 @@ def _configured_paths(job: Any, command: RuleCommand) -> set[str]:
     return set(filter(is_outside, strings_under(job.dag.workflow.config, keys)))
 
 
+def _paths_with_returns(job: Any) -> list[str]:
+    """Return the declared paths that enter a folder, and leave it again with ``..``."""
+    paths = map(str, (*job.input, *job.products()))
+    return [path for path in paths if ".." in dropwhile("..".__eq__, Path(path).parts)]
+
+
 def _refuse_unsupported(job: Any) -> None:
     methods = job.dag.workflow.deployment_settings.deployment_method
     # Without these methods, a local run ignores the directives too.
@@ -162,7 +169,7 @@ def _refuse_unsupported(job: Any) -> None:
         raise RuleRefused(f"Noria runs no service() outputs: {LOCAL}, like those that use it")
     if any(file.is_storage and not file.storage_object.retrieve for file in (*job.input, *job.output)):
         raise RuleRefused(f"it reads or writes a storage itself: drop retrieve=False, or {LOCAL}")
-    for path in (str(file) for file in (*job.input, *job.products()) if "/.." in file):
+    for path in _paths_with_returns(job):
         if (real := os.path.realpath(path)) != os.path.realpath(normal_name(path)):
             raise RuleRefused(
                 f"its path {path!r} has '..' after a link, which no job follows: write {real!r}"

@@ -116,7 +116,7 @@ class FileChooser:
         sent = declared | guessed
         listed = list(listing.rows)
         # What lies beside an outside file, or what a job has left, has a stand-in.
-        unlisted = named.outside - {name for name, _, _, _ in listed}
+        unlisted = named.outside.difference((name for name, _, _, _ in listed), self._without)
         expected = sorted(filterfalse(self._undeclared.holds, unlisted))
         listed += rows_of(filterfalse(is_inside, sent))
         # This comes last, because a path that a miner has reported must not choose a file to send.

@@ -231,9 +231,9 @@ def _add_word(named: NamedPaths, word: str) -> None:
         # If the home folder is a link, the project has the name of its target.
         real = normal_name(Path.home().resolve() / found[2])
         word = f"{Path.cwd()}/{real}" if is_inside(real) else f"{Path.home()}/{found[2]}"
+    named.passed.update(normal_name(word[: found.start()]) for found in RETURN.finditer(word))
     for path in _matches(word):
         name = normal_name(path)
-        named.passed.update(normal_name(path[: found.start()]) for found in RETURN.finditer(path))
         if not is_inside(name):
             # A word such as /run/ is more often a pattern of awk or sed.
             if name.strip("/").count("/"):

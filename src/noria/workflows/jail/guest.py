@@ -69,7 +69,8 @@ HIDDEN: Final = re.compile(r"(\A|/)\.(?!\./|noria-up-)")
 READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
 ABSENT: Final = (
     "it names {names}, which its machine lacks: add that to the rule's input or to --noria-files, ask the "
-    "owners to offer it with --native-path, or make the rule local"
+    "owners to offer it with --native-path, or make the rule local. If it does not read that, name it in "
+    "--noria-without"
 )
 
 Naming: TypeAlias = Callable[[Iterable[str]], list[str]]
