@@ -110,6 +110,7 @@ STARTS = """
 """
 START_FILES = {
     "bin/tool": "",
+    "bin/sh": '#!/bin/sh\nexec /bin/sh "$@"',
     "bin/adapters": "adapter\n",
     "bin/rev": "#!/bin/bash\nown || true",
     "lib/sitecustomize.py": "import decimal\ndecimal.getcontext().prec = 3",
@@ -150,9 +151,12 @@ def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, 
     monkeypatch.setenv("CONDA_PREFIX", str(prefix))
     monkeypatch.chdir(tmp_path)
     own = UserPrograms([], has_chosen=False)
-    in_prefix = [(str(first), ["both"], "precedes", False), (f"{prefix}/bin", ["tool"], "yields", False)]
+    in_prefix = [
+        (str(first), ["both"], "precedes", ["bash", "ls"]),
+        (f"{prefix}/bin", ["tool"], "yields", ["both"]),
+    ]
     assert own.of_job(prefix, is_stated=False) == in_prefix
-    assert own.of_job(None, is_stated=True) == [(str(first), ["both"], "yields", False)]
+    assert own.of_job(None, is_stated=True) == [(str(first), ["both"], "yields", ["bash", "ls"])]
     assert UserPrograms([f"../{tmp_path.name}/first"], has_chosen=True).of_job(None, is_stated=False) == []
 
 
@@ -166,9 +170,9 @@ def test_the_python_and_the_tools_of_another_environment_are_the_users_own(tmp_p
     monkeypatch.setattr(site, "ENABLE_USER_SITE", True)
     monkeypatch.setattr(site, "USER_BASE", str(links.parent))
     assert sorted(UserPrograms([], has_chosen=False).of_job(None, is_stated=False)) == [
-        (str(links), ["installed"], "yields", False),
-        (str(links), ["tool"], "precedes", False),
-        (str(venv), ["python"], "precedes", False),
+        (str(links), ["installed"], "yields", ["tool"]),
+        (str(links), ["tool"], "precedes", ["installed"]),
+        (str(venv), ["python"], "precedes", ["tool"]),
     ]
 
 
@@ -218,7 +222,7 @@ def test_sent_programs_and_the_start_of_python_are_as_on_this_machine(tmp_path):
     results = []
     for words in ["--cores", "1"], [*IN_JAIL, "--noria-files=bin"]:
         folder = project_with(tmp_path, STARTS, START_FILES)
-        for name in "tool", "rev":
+        for name in "tool", "rev", "sh":
             (folder / "bin" / name).chmod(0o755)
         done = snakemake(folder, *words, PATH=f"{folder}/bin:{PATH}", HOME=f"{tmp_path}/home")
         assert done.returncode == 0, done.stdout

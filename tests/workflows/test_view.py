@@ -84,10 +84,13 @@ AROUND = """
         input: "../reference"
         output: "looked"
         script: "scripts/look.py"
+    config |= {"hidden": f"{disk}/.hidden", "unread": f"{disk}/private.bed", "read": f"{disk}/masked.bed"}
     rule returns:
         input: workflow.basedir + "/unused/../reference"
         output: "returned"
-        run: Path(output[0]).write_text(Path(input[0]).read_text())
+        run:
+            print(config["hidden"], "unread")
+            Path(output[0]).write_text(Path(input[0]).read_text() + Path(config.get("read")).read_text())
     rule follows:
         input: "raw/../notes"
         output: "followed"
@@ -103,7 +106,7 @@ AROUND_FILES = {
     "scripts/look.py": LOOK,
     "reference": "reference",
     **dict.fromkeys(["reference.bwt", "unused/a", "run/notes", "../disk/raw/a.csv", "../disk/notes"], "1"),
-    **dict.fromkeys(["../disk/masked.bed", "../disk/private.bed"], "1"),
+    **dict.fromkeys(["../disk/masked.bed", "../disk/private.bed", "../disk/.hidden"], "1"),
 }
 FILES = {
     "data/a": "a\n",
@@ -227,5 +230,6 @@ def test_paths_around_the_working_folder_are_found_or_refused(tmp_path):
     done = snakemake(folder, "looks", "returns", "follows", *options)
     assert (folder / "run/looked").read_text() == "['a.csv'] True True", done.stdout
     assert f"looks reads '{tmp_path}/disk/masked.bed', so it runs again" in done.stdout
-    assert (folder / "run/returned").read_text() == "reference"
+    assert (folder / "run/returned").read_text() == "reference1"
+    assert "private.bed" not in done.stdout
     assert f"has '..' after a link, which no job follows: write '{tmp_path}/disk/notes'" in done.stdout

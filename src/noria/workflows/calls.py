@@ -113,6 +113,9 @@ class CallPlanner:
             normal_name(file) for file in outputs if is_flagged(file, "update") and Path(file).exists()
         }
         texts = [word for each in planned.values() for word in each.words]
+        # Code often only mentions such a path, so one that cannot travel must not fail its job.
+        configured = (path for each in planned.values() for path in each.configured)
+        texts += filter(self.chooser.may_send, configured)
         sources = [name for each in planned.values() for name in each.sources]
         named = named_paths(texts, sources, inputs, self.chooser.files.is_written)
         named.outside -= cached

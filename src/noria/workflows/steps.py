@@ -25,9 +25,9 @@ from snakemake.sourcecache import SourceFile
 from snakemake.utils import format as format_like_snakemake
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
+from noria.client.files.output import expanded
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import (
-    is_outside,
     normal_name,
     quoted_in,
     strings_in,
@@ -45,8 +45,9 @@ THREAD_VARIABLES: Final = tuple(
 SCRATCH_VARIABLES: Final = ("TMPDIR", "TMP", "TEMPDIR", "TEMP")
 CACHED: Final = f"{STATE}/sources"
 """A jail's name for Snakemake's cache of sources, into which ``workflow.source_path`` points."""
+TOP_KEY: Final = re.compile(r"""config(?:\[+|\.get\(|\$)\s*["']?([\w.-]+)""")
 KEY: Final = re.compile(r"[\[$](\w+)")
-"""An unquoted key, as in ``{config[genome]}``, or in R's ``config$genome``."""
+"""Keys are unquoted in ``{config[genome][index]}``, and in R's ``config$genome$index``."""
 LOCAL: Final = "make the rule local with `localrule: True`"
 
 
@@ -54,7 +55,7 @@ LOCAL: Final = "make the rule local with `localrule: True`"
 class PlannedStep:
     """A rule's step, with its `code`, the `words` that may name files, its `sources` and `cached` files.
 
-    If it `is_python`, it inherits Snakemake's search path.
+    If it `is_python`, it inherits Snakemake's search path. It may read the `configured` outside paths.
     """
 
     step: RuleStep
@@ -63,6 +64,7 @@ class PlannedStep:
     sources: list[str]
     cached: list[str]
     is_python: bool
+    configured: set[str]
 
 
 def plan_step(job: Any) -> PlannedStep:
@@ -105,11 +107,12 @@ def plan_step(job: Any) -> PlannedStep:
     shell_text = "\n".join([shell._process_prefix or "", first.shell_text])
     code = f"{shell_text}\n{first.source}"
     words = {*words_of(shell_text), *quoted_in(first.source), *parameters}
-    words |= _configured_paths(job, first)
     # The folders that these pass must exist too.
     words.update(_paths_with_returns(job))
     cached_names = list(map(normal_name, cached.values()))
-    return PlannedStep(step, code, words, list(first.paths), cached_names, first.is_python)
+    return PlannedStep(
+        step, code, words, list(first.paths), cached_names, first.is_python, _configured_paths(job, first)
+    )
 
 
 def output_name(file: Any) -> str:
@@ -136,12 +139,13 @@ def _configured_paths(job: Any, command: RuleCommand) -> set[str]:
 
     Those in the project have stand-ins, and need not be guessed.
     """
-    if not job.is_run and "config" not in command.source:
-        return set()
+    code = f"{command.source}\n{command.shell_text}"
+    config = job.dag.workflow.config
+    values = (config.get(key) for key in TOP_KEY.findall(code))
     # Each string of a block is a line of its shell text.
-    keys = {*quoted_in(command.source), *command.shell_text.splitlines(), *job.wildcards}
-    keys.update(KEY.findall(command.source + command.shell_text))
-    return set(filter(is_outside, strings_under(job.dag.workflow.config, keys)))
+    keys = {*quoted_in(command.source), *command.shell_text.splitlines(), *KEY.findall(code), *job.wildcards}
+    paths = (expanded(path) for value in values for path in strings_under(value, keys))
+    return {name for name in map(normal_name, paths) if not is_inside(name) and os.path.exists(name)}  # noqa: PTH110
 
 
 def _paths_with_returns(job: Any) -> list[str]:

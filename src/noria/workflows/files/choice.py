@@ -141,6 +141,10 @@ class FileChooser:
             turn=turn,
         )
 
+    def may_send(self, name: str) -> bool:
+        """Return whether a job whose code has a normal name gets that path once it has missed it."""
+        return self.files.is_offered(name, {name}, set())
+
     def learn(self, job: Any, chosen: ChosenFiles, missed: Missed) -> bool:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
         words = chosen.words.union(chosen.expected)

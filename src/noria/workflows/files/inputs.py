@@ -141,11 +141,6 @@ def strings_under(value: object, keys: Container[str]) -> Iterator[str]:
             yield from strings_under(item, keys)
 
 
-def is_outside(word: str) -> bool:
-    """Return whether a word would name a path outside the project."""
-    return bool(AT_HOME.match(word)) or not is_inside(normal_name(word))
-
-
 def starts_of(name: str) -> set[str]:
     """Return a name and its beginnings up to each separator, such as ``a``, ``a/b`` and ``a/b_``."""
     return {name, *(name[:end] for found in SEPARATOR.finditer(name) for end in found.span())}

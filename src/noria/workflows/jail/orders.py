@@ -28,8 +28,8 @@ Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
 ProgramRole: TypeAlias = Literal["yields", "precedes", "python"]
 """Whether a program yields to those of a job's packages, precedes them, or does so as Snakemake's Python."""
-ProgramFolder: TypeAlias = tuple[str, list[str], ProgramRole, bool]
-"""A folder, the names of those of the user's programs that have one role, and whether it has no others."""
+ProgramFolder: TypeAlias = tuple[str, list[str], ProgramRole, list[str]]
+"""A folder, the names of those of the user's programs there that have one role, and those of its others."""
 
 
 class JobReport(TypedDict):

@@ -43,12 +43,14 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
     # Dash drops exported functions. With -p, bash passes them on, but runs neither them nor BASH_ENV.
     bash = shutil.which("bash", path=os.defpath)
     head = f"#!{bash} -p\n" if bash else "#!/bin/sh\n"
-    for index, (folder, names, role, is_whole) in enumerate(folders):
+    for index, (folder, names, role, others) in enumerate(folders):
         needed = set(names) - provided if role == "yields" else set(names)
         # Rules look for a tool's data beside the path that `which` shows, so a sent one keeps its own.
-        if is_whole and (added := _added_by(folder, needed, entries)):
+        # But its folder must show no program that the user has excluded, or never starts.
+        sent = _unfound((name for name in needed if shutil.which(f"{folder}/{name}")), entries)
+        if sent and not _unfound(others, entries):
             entries.append(folder)
-            needed -= added
+            needed -= sent
         script = Path(FOLDER, str(index))
         failing = PROGRAM.format(folder=shlex.quote(folder), notes=shlex.quote(notes))
         script.write_text(head + (PYTHON if role == "python" else failing))
@@ -58,10 +60,9 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
     return ":".join(entries) if folders else search
 
 
-def _added_by(folder: str, names: set[str], entries: list[str]) -> set[str]:
-    """Return those programs that a shell would find in a folder after these entries of its path."""
-    present = (name for name in names if shutil.which(f"{folder}/{name}"))
-    return {name for name in present if not shutil.which(name, path=":".join(entries))}
+def _unfound(names: Iterable[str], entries: list[str]) -> set[str]:
+    """Return the programs that a shell would not find in these entries of its path."""
+    return {name for name in names if not shutil.which(name, path=":".join(entries))}
 
 
 def _names_in(folders: Iterable[str]) -> set[str]:

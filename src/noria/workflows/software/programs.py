@@ -49,7 +49,12 @@ class UserPrograms:
             if self._without.isdisjoint([path, path.parent]) and _is_own(path):
                 groups[str(path.parent), _role_of(path, prefix, is_replaced=is_replaced)].append(path.name)
         return [
-            (folder, names, role, len(names) == len(_programs_in(Path(folder))))
+            (
+                folder,
+                names,
+                role,
+                sorted({path.name for path in _programs_in(Path(folder))}.difference(names)),
+            )
             for (folder, role), names in groups.items()
             if role
         ]
