@@ -90,7 +90,7 @@ MODULE_FILES = {
     "../../org/plot.py": "",
     "scripts/near.py": "X = 'near'",
     "../__init__.py": "",
-    "../second.py": "X = 'second'",
+    "../second/__init__.py": "X = 'second'",
     "../../plain.py": "X = 'plain'",
     "../../given.py": "X = 'given'",
     "../../package/__init__.py": "X = 'package'",
@@ -189,7 +189,7 @@ def test_a_computed_import_of_an_unsent_module_has_no_fallback(tmp_path):
         "extends-computed": top / "my-lib/computed.py",
         "replaces": top / "replaced.py",
         "strict": top / "strict.py",
-        "enclosing": top / "study/second.py",
+        "enclosing": top / "study/second",
         "block-scripts.far": top / "scripts/far.py",
         "shell-on_path": tmp_path / "loose/on_path.py",
     }
