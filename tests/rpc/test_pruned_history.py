@@ -4,8 +4,8 @@ import pytest
 
 from tests.rpc.conftest import Rpc
 
-OLDEST_BLOCKHASH = "0x6101004303405f5260205ff3"
-"""Returns ``blockhash(number - 256)``."""
+OLDEST_BLOCKHASH = "0x61010043034060015260215ff3"
+"""Returns a zero byte and ``blockhash(number - 256)``. As new code, that must not begin with 0xef."""
 
 
 @pytest.mark.long
@@ -28,7 +28,7 @@ async def test_removed_history_is_named_and_the_rest_is_unchanged(rpc: Rpc, alic
         ("eth_getLogs", {"fromBlock": hex(first_block)}),
     ]
     before = await rpc.batch(*kept)
-    assert before[0] == before[4]["hash"]
+    assert before[0] == "0x00" + before[4]["hash"][2:]
 
     engine = rpc.chain.engine
     engine.enable_pruning()
