@@ -27,13 +27,7 @@ from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.client.files.output import expanded
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.inputs import (
-    normal_name,
-    quoted_in,
-    strings_in,
-    strings_under,
-    words_of,
-)
+from noria.workflows.files.inputs import normal_name, quoted_in, strings_in, strings_under, words_of
 from noria.workflows.files.listing import STATE, is_inside
 from noria.workflows.jail.orders import RuleStep
 from noria.workflows.scripts import RuleCommand, block_command, script_command, shell_name
@@ -110,9 +104,8 @@ def plan_step(job: Any) -> PlannedStep:
     # The folders that these pass must exist too.
     words.update(_paths_with_returns(job))
     cached_names = list(map(normal_name, cached.values()))
-    return PlannedStep(
-        step, code, words, list(first.paths), cached_names, first.is_python, _configured_paths(job, first)
-    )
+    configured = _configured_paths(job, first)
+    return PlannedStep(step, code, words, list(first.paths), cached_names, first.is_python, configured)
 
 
 def output_name(file: Any) -> str:
@@ -150,7 +143,8 @@ def _configured_paths(job: Any, command: RuleCommand) -> set[str]:
 
 def _paths_with_returns(job: Any) -> list[str]:
     """Return the declared paths that enter a folder, and leave it again with ``..``."""
-    paths = map(str, (*job.input, *job.products()))
+    # A job may have thousands of inputs, and to split each would be slow.
+    paths = (str(file) for file in (*job.input, *job.products()) if "/.." in file)
     return [path for path in paths if ".." in dropwhile("..".__eq__, Path(path).parts)]
 
 

@@ -48,16 +48,8 @@ class UserPrograms:
         for path in _first_programs({Path(one, "bin") for one in former if one}):
             if self._without.isdisjoint([path, path.parent]) and _is_own(path):
                 groups[str(path.parent), _role_of(path, prefix, is_replaced=is_replaced)].append(path.name)
-        return [
-            (
-                folder,
-                names,
-                role,
-                sorted({path.name for path in _programs_in(Path(folder))}.difference(names)),
-            )
-            for (folder, role), names in groups.items()
-            if role
-        ]
+        found = ((folder, names, role) for (folder, role), names in groups.items() if role)
+        return [(folder, names, role, _others_in(folder, names)) for folder, names, role in found]
 
 
 def _first_programs(skipped: Collection[Path]) -> list[Path]:
@@ -75,6 +67,10 @@ def _programs_in(folder: Path) -> list[Path]:
         return [path for path in folder.iterdir() if os.access(path, os.X_OK) and os.path.isfile(path)]  # noqa: PTH113
     except OSError:
         return []
+
+
+def _others_in(folder: str, names: list[str]) -> list[str]:
+    return sorted({path.name for path in _programs_in(Path(folder))}.difference(names))
 
 
 def _is_own(path: Path) -> bool:
