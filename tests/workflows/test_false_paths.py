@@ -38,7 +38,7 @@ RULES = """
             "ln -sr {input[0]} {output[0]}; ln -s $(realpath {input[0]}) {output[1]};"
             "ln -sr {input[1]} {output[2]}"
 """
-FALSE = b"/study/.snakemake/noria-detour/0/raw/a.fq"
+FALSE = b"/study/.noria-up-1/raw/a.fq"
 
 
 def _zipped(content: bytes) -> bytes:
@@ -62,7 +62,7 @@ def _is_found(tmp_path: Path, content: bytes) -> bool:
 @pytest.mark.long
 def test_a_rule_that_writes_such_a_path_fails_until_the_user_accepts_it(tmp_path):
     require_jail()
-    folder = project_with(tmp_path, RULES, {"../raw": "raw\n"})
+    folder = project_with(tmp_path, RULES)
     # No folder that a jail could mirror holds both this one and the project.
     with tempfile.TemporaryDirectory(dir="/tmp") as far:
         Path(far, "a").write_text("far\n")
@@ -74,7 +74,7 @@ def test_a_rule_that_writes_such_a_path_fails_until_the_user_accepts_it(tmp_path
         assert str((folder / "out/relative").readlink()) == os.path.relpath(f"{far}/a", folder / "out")
         assert str(Path(far, "back").readlink()) == os.path.relpath(folder / "logged.gz", far)
 
-        (folder / "linked").symlink_to(tmp_path / "raw")
+        (folder / "linked").symlink_to(f"{far}/a")
         done = snakemake(folder, "packed", *options)
         assert "a file outside the project (see 'packed.gz')" in done.stdout, done.stdout
         done = snakemake(folder, "packed", "beside", *options, "--noria-any-paths")

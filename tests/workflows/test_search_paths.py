@@ -22,6 +22,9 @@ PROGRAMS = """
     rule probed:
         output: "probed"
         run: shell("python3 probe.py > {output}")
+    rule located:
+        output: "located"
+        shell: "(ls $(dirname $(which fast-sum))/../share || true) > {output}"
     rule only_named:
         output: "only_named"
         shell: "echo rev > {output}"
@@ -135,11 +138,12 @@ def test_a_rule_that_starts_one_of_the_users_programs_fails(tmp_path):
     _programs(folder / "bin/near", folder / "bin/fast-zip")
     (folder / "bin/fast-zip").write_bytes(bytes(1 << 20))
     options = f"--noria-without={own}/tac,bin/fast-zip", f"--noria-files={own}/own-copy,bin/near"
-    rules = "piped", "probed", "only_named", "accepted", "sent", "excluded"
+    rules = "piped", "probed", "located", "only_named", "accepted", "sent", "excluded"
     done = snakemake(folder, *rules, *IN_JAIL, *options, "--keep-going", PATH=f"{own}:{folder}/bin:{PATH}")
     assert f"piped failed on Noria: it starts your '{own}/rev'" in done.stdout, done.stdout
     assert f"probed failed on Noria: it starts your '{own}/fast-sum'" in done.stdout
-    assert [(folder / name).read_text() for name in rules[2:]] == ["rev\n", "2\n1\n", "own\n", "own\nnone\n"]
+    assert f"located failed on Noria: it starts your '{own}/fast-sum', or looks for that" in done.stdout
+    assert [(folder / name).read_text() for name in rules[3:]] == ["rev\n", "2\n1\n", "own\n", "own\nnone\n"]
 
 
 def test_only_a_program_that_hides_the_environments_own_precedes_that(tmp_path, monkeypatch):
@@ -189,14 +193,16 @@ def test_a_computed_import_of_an_unsent_module_has_no_fallback(tmp_path):
         "extends-computed": top / "my-lib/computed.py",
         "replaces": top / "replaced.py",
         "strict": top / "strict.py",
-        "enclosing": top / "study/second",
         "block-scripts.far": top / "scripts/far.py",
         "shell-on_path": tmp_path / "loose/on_path.py",
     }
     results = {"block-given": "given", "script-absent": "fallback", "shared": "near"}
     results["extends-absent"] = "fallback\n"
     options = *IN_JAIL, "--keep-going", "--noria-files=../../given.py"
-    done = snakemake(folder, *unsent, *results, *options, PYTHONPATH=f"{tmp_path}/loose")
+    # The home folder gets no fence, which would notice most of these first.
+    variables = {"HOME": str(top), "PYTHONPATH": f"{tmp_path}/loose"}
+    done = snakemake(folder, *unsent, *results, "enclosing", *options, **variables)
+    assert f"failed on Noria: it reads '{top}/study/second/__init__.py'" in done.stdout, done.stdout
     for name, path in unsent.items():
         assert f"failed on Noria: it imports '{path}'" in done.stdout, done.stdout
         assert not (folder / name).exists()

@@ -171,7 +171,7 @@ def test_what_cannot_be_shown_fails_until_the_user_accepts_it(tmp_path):
     done = snakemake(folder, "deep", "settings", "target", "counts", *IN_JAIL, "--keep-going", HOME=home)
     assert "deep failed on Noria: it uses '.git/refs/main'" in done.stdout, done.stdout
     assert "settings failed on Noria: it reads your settings in '~/.Rprofile'" in done.stdout
-    assert "target failed on Noria: it shows the real path of a file outside" in done.stdout
+    assert (folder / "target").read_text() == f"{tmp_path}/far\n"
     assert (folder / "counts").read_text() == "4100\n"
     done = snakemake(folder, "deep", "settings", *IN_JAIL, "--noria-without=.git,~/.Rprofile,many", HOME=home)
     assert done.returncode == 0, done.stdout

@@ -134,8 +134,9 @@ class CallPlanner:
         order = JobOrder(
             layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
             listing=files.listing.rows,
+            fence=files.fence.rows,
             links=files.listing.links,
-            detours=files.listing.detours,
+            outside_links=files.listing.outside_links,
             growing=files.growing,
             mount=TOP,
             side_folder=side_folder,

@@ -210,12 +210,14 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             remedy = remedy_for(error, members_of(job)[0], has_gpus=bool(limits.get("gpus")))
             self._fail(info, f"Noria cannot run {job.name}: {reason_of(error)}\n{remedy}".strip())
             return
-        if (count := len(call.order["listing"])) > SLOW_ENTRIES:
+        if (count := len(call.order["listing"]) + len(call.order["fence"])) > SLOW_ENTRIES:
             self._warn_once("", SLOW.format(count=count))
 
     def _submit(self, info: SubmittedJobInfo, call: JobCall) -> None:
         moved = [(name, Path(name)) for name in call.files.moved]
-        future = self._opened().executor.options(**call.options).submit(run_job, call.order, moved)
+        view = self._opened().executor.options(**call.options)
+        view._mount_above(call.files.levels)
+        future = view.submit(run_job, call.order, moved)
         if (file := call.options["conda"]) and str(file) not in self._warned:
             is_local = self.workflow.executor_settings.local
             if note := lock_note(file, has_gpus=bool(call.options["gpus"]), is_local=is_local):

@@ -650,6 +650,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             return [MachineSize(total_cores(), total_memory_bytes())]
         return self._job.machine_sizes(self._backend.native.limits, PYTHON)
 
+    def _mount_above(self, levels: Iterable[int]) -> None:
+        """Let the calls of a view with its own files write so many levels above a mirror, where possible."""
+        self._backend.native.files.outside.mount_above(levels)
+
     def _is_refused(self) -> bool:
         """Return whether all miners that answer refuse the conda channels. Ask this before anything else."""
         return not isinstance(self._job, LocalJob) and self._job.is_refused(self._backend.native.limits)

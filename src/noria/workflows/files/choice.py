@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.workflows.errors import RuleRefused
+from noria.workflows.files.fence import Fence, build_fence, common_folder, folders_to_fence, levels_of
 from noria.workflows.files.graph import WorkflowFiles
 from noria.workflows.files.inputs import (
     NamedPaths,
@@ -52,8 +53,10 @@ class ChosenFiles:
         The inputs that miners have made, which it may also change or remove.
     words
         What may be the names of other files.
-    listing, growing, expected
+    listing, fence, growing, expected
         As in its order.
+    levels
+        How far above the project the folders lie that its jail should mount.
     listed
         The rows of the listing that no miner has chosen.
     turn
@@ -67,6 +70,8 @@ class ChosenFiles:
     intermediate: set[str]
     words: set[str]
     listing: ProjectListing
+    fence: Fence
+    levels: set[int]
     growing: list[str]
     expected: list[str]
     listed: list[Listed]
@@ -83,6 +88,9 @@ class FileChooser:
         self._shared = {normal_name(name.removeprefix(WHOLE)) for name in shared}
         self._undeclared = undeclared
         self._missed = MissedPaths()
+        self._opened: frozenset[str] = frozenset()
+        """The folders of fences that jobs have looked into."""
+        self._snakefile_folder = Path(dag.workflow.basedir).resolve()
         self.files = WorkflowFiles(dag, undeclared)
         self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp(), without)
 
@@ -106,6 +114,13 @@ class FileChooser:
         sent = inputs | editable | sendable(named, lambda name: name not in products and is_steady(name))
         sent |= self._missed_files(job, named) - products
         listing = self._listing(named, sent, products)
+        fenced = self._folders_to_fence(named, sent | products, listing)
+        fence = build_fence(fenced, self._opened, listing, _with_real_names(products), self._without)
+        if folder := listing.overflows or fence.overflows:
+            raise RuleRefused(
+                f"the project has over {ENTRIES_MAX:,} files, such as those in {folder!r}: "
+                "name large folders in --noria-without, if rules declare all they need of them"
+            )
         declared = self._behind_links(listing, inputs)
         if edited := self._undeclared.outdated(inputs | declared | self._shared):
             raise RuleRefused(
@@ -126,7 +141,8 @@ class FileChooser:
         hidden = {*(str(one.folder) for one in carried), *filter(is_hidden, editable | self._shared)}
         names = sorted((sent - moved) | hidden)
         # An index, or another file of the same name, usually lies beside a declared one.
-        stems = {os.path.splitext(name)[0] for name in inputs | products}  # noqa: PTH122 - it never raises
+        stems = {os.path.splitext(name)[0] for name in _with_real_names(inputs | products)}  # noqa: PTH122
+        targets = (target for _, target in listing.outside_links.values())
         return ChosenFiles(
             entries=[WHOLE + name if name in hidden else self._entry(name) for name in names],
             moved=sorted(moved),
@@ -135,6 +151,8 @@ class FileChooser:
             intermediate=set(filter(self.files.is_intermediate, declared)),
             words=named.words | stems,
             listing=listing,
+            fence=fence,
+            levels=levels_of(fenced.union(targets)),
             growing=growing,
             expected=expected,
             listed=listed,
@@ -149,7 +167,12 @@ class FileChooser:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
         words = chosen.words.union(chosen.expected)
         is_offered = partial(self.files.is_offered, words=words, tracked=self.sources.tracked or set())
-        return self._missed.learn(job, missed, chosen.listed, chosen.expected, is_offered)
+        openers = chosen.fence.openers
+        opened = {openers[name] for name in missed["folders"] if name in openers}
+        self._opened |= opened
+        others = [name for name in missed["folders"] if name not in openers]
+        rest = Missed(files=missed["files"], folders=others, programs=[])
+        return self._missed.learn(job, rest, chosen.listed, chosen.expected, is_offered) or bool(opened)
 
     def _missed_files(self, job: Any, named: NamedPaths) -> set[str]:
         """Return the paths to send after a job's misses, and note the folders that it must see whole."""
@@ -172,7 +195,7 @@ class FileChooser:
         return set(filter(self.files.is_steady, names))
 
     def _listing(self, named: NamedPaths, sent: set[str], products: set[str]) -> ProjectListing:
-        """Return what a job sees of the project, or raise `RuleRefused` if that is too much."""
+        """Return what a job sees of the project, and of the folders of its outside files."""
         whole = _with_real_names(sent | self._shared | named.listed)
         own = _with_real_names(products)
         ways = {step for name in sent | products for step in steps_of(name)}
@@ -180,12 +203,23 @@ class FileChooser:
         outside = folders_outside([*sent, *products, *(f"{name}/entry" for name in entered)])
         listing = list_project(whole | own | named.files, own, whole, self._without, outside)
         listing.rows += rows_above(sent | products, own, self._without)
-        if listing.overflows:
-            raise RuleRefused(
-                f"the project has over {ENTRIES_MAX:,} files, such as those in {listing.overflows!r}: "
-                "name large folders in --noria-without, if rules declare all they need of them"
-            )
         return listing
+
+    def _folders_to_fence(self, named: NamedPaths, own: set[str], listing: ProjectListing) -> set[str]:
+        """Return the folders on the way to a job's `own` paths, and to the targets of the links near it."""
+        paths = own | self._shared
+        ways = {step for name in paths for step in steps_of(name)}
+        whole = paths | named.listed
+        links = listing.outside_links.items()
+        targets = {
+            Path(to) for name, (_, to) in links if name in ways or not whole.isdisjoint(steps_of(name))
+        }
+        parents = {Path(name).parent for name in paths if not is_inside(name)}
+        holders = {one.resolve() for one in parents.union(map(Path, named.above))}
+        holders.update(one.parent for one in targets if not one.is_dir())
+        # With ``--directory``, the user's project reaches up to the Snakefile.
+        holders.add(common_folder(self._snakefile_folder))
+        return folders_to_fence(holders, (one.parent for one in targets))
 
     def _behind_links(self, listing: ProjectListing, names: set[str]) -> set[str]:
         """Return the paths to send for some names, so that the project's links lead to them."""

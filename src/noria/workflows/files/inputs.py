@@ -66,6 +66,8 @@ class NamedPaths:
         The others. They are not sent, because they may be the machine's own, or a data set that it offers.
     passed
         The folders that a path enters, and leaves again with ``..``.
+    above
+        The folders that hold the project.
     words
         All that may be a name in the code, whether or not it exists.
     """
@@ -76,6 +78,7 @@ class NamedPaths:
     code: set[str] = field(default_factory=set)
     outside: set[str] = field(default_factory=set)
     passed: set[str] = field(default_factory=set)
+    above: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
 
     def add_code(self, name: str) -> None:
@@ -230,6 +233,8 @@ def _add_word(named: NamedPaths, word: str) -> None:
     for path in _matches(word):
         name = normal_name(path)
         if not is_inside(name):
+            if Path.cwd().is_relative_to(os.path.abspath(name)):  # noqa: PTH100 - it keeps links
+                named.above.add(name)
             # A word such as /run/ is more often a pattern of awk or sed.
             if name.strip("/").count("/"):
                 named.outside.add(name)

@@ -9,14 +9,14 @@ from collections import deque
 from collections.abc import Collection, Iterable, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import filterfalse, islice
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from noria.client.files.inputs.returned_links import HOPS_MAX
 from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.jail import orders
-from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed
+from noria.workflows.jail.orders import CLOSED, FOLDER, UNLISTED, Listed, OutsideLink
 
 STATE: Final = Path(orders.STATE)
 ENTRIES_MAX: Final = 100_000
@@ -33,12 +33,30 @@ STATE_MARKS: Final = (
 
 @dataclass(slots=True)
 class ProjectListing:
-    """The `rows`, `links` and `detours` of a `JobOrder`. It ends at the folder that `overflows`, if any."""
+    """The `rows`, `links` and `outside_links` of a `JobOrder`.
+
+    Attributes
+    ----------
+    real_folders
+        The real paths of the folders whose entries it has.
+    target_ways
+        All folders above the targets of the outside links.
+    overflows
+        The folder at which it has ended, if it is too long.
+    """
 
     rows: list[Listed] = field(default_factory=list)
     links: dict[str, str] = field(default_factory=dict)
-    detours: dict[str, str] = field(default_factory=dict)
+    outside_links: dict[str, OutsideLink] = field(default_factory=dict)
+    real_folders: set[str] = field(default_factory=set)
+    target_ways: set[str] = field(default_factory=set)
     overflows: str = ""
+
+    def add_outside_link(self, name: str) -> None:
+        """Note a link that leaves the project, or lies outside it."""
+        target = os.path.realpath(name)
+        self.outside_links[name] = os.readlink(name), target  # noqa: PTH115 - it keeps the spelling
+        self.target_ways.update(steps_of(target)[:-1])
 
     def resolved(self, name: str) -> str:
         """Return a path without the `links` on its way."""
@@ -50,6 +68,16 @@ class ProjectListing:
         return name
 
 
+class PendingFolder(NamedTuple):
+    """A folder to list, by its `name` and its `real` path. If it `is_shallow`, its subfolders get traps."""
+
+    name: str
+    real: str
+    status: os.stat_result
+    is_shallow: bool
+    is_outside: bool
+
+
 def list_project(
     near: Iterable[str],
     products: Collection[str],
@@ -59,44 +87,105 @@ def list_project(
 ) -> ProjectListing:
     """List the working folder, but neither a job's `products` nor what lies in the folders `without`.
 
-    Of a hidden folder, an environment, a folder behind a detour or one of the `outside` folders, only the top
-    and the way to the `near` paths are listed, unless it lies in one of the `whole` paths.
+    Of a hidden folder, an environment, a folder behind an outside link or one of the `outside` folders, only
+    the top and the way to the `near` paths are listed, unless it lies in one of the `whole` paths.
     """
-    first = {step for name in near for step in steps_of(name)}
-    listing = ProjectListing()
-    pending = deque([(".", Path().stat(), False, False)])
+    walk = _ProjectWalk({step for name in near for step in steps_of(name)}, products, whole, without)
     outside = set(outside)
     tops = (name for name in sorted(outside) if outside.isdisjoint(steps_of(name)[:-1]))
-    pending += [(name, Path(name).stat(), True, True) for name in tops if Path(name).is_dir()]
-    while pending:
-        folder, own, is_shallow, is_outside = pending.popleft()
-        room = max(ENTRIES_MAX - len(listing.rows) - len(listing.links), 0)
-        entries = [] if folder in without else _entries(folder, room + 1)
-        if entries is None:
-            listing.rows.append((folder, UNLISTED, 0, 0))
-            continue
-        if len(entries) > room:
-            listing.overflows = folder
-            break
-        is_shallow |= folder != "." and any(one.name in ENVIRONMENT_MARKS for one in entries)
-        is_shallow &= whole.isdisjoint(steps_of(folder))
-        for entry in entries:
-            name = entry.path.removeprefix("./")
-            if name in products or (status := _status(listing, name, entry, is_outside=is_outside)) is None:
-                continue
-            if stat.S_ISREG(status.st_mode):
-                listing.rows.append((name, status.st_size, status.st_mode & 0o777, status.st_mtime_ns))
-            elif not stat.S_ISDIR(status.st_mode):
-                continue
-            elif is_shallow and name not in first and name not in without:
-                listing.rows.append((name, UNLISTED, 0, 0))
+    starts = [PendingFolder(".", str(Path.cwd()), Path().stat(), is_shallow=False, is_outside=False)]
+    for name in filter(os.path.isdir, tops):
+        real = os.path.realpath(name)
+        starts.append(PendingFolder(name, real, Path(name).stat(), is_shallow=True, is_outside=True))
+    return walk.list_from(starts)
+
+
+class _ProjectWalk:
+    """One run of `list_project`. The `first` paths are its near ones, and the folders on their way."""
+
+    def __init__(
+        self, first: Set[str], products: Collection[str], whole: Set[str], without: Collection[str]
+    ) -> None:
+        self._first = first
+        self._products = products
+        self._whole = whole
+        self._without = without
+        self._listing = ProjectListing()
+        self._pending: deque[PendingFolder] = deque()
+        self._trapped: list[PendingFolder] = []
+
+    def list_from(self, starts: list[PendingFolder]) -> ProjectListing:
+        listing = self._listing
+        for name in sorted(filter(os.path.islink, filterfalse(is_inside, self._first))):
+            # A job's old product may be a link too.
+            if name not in self._products and Path(name).exists():
+                listing.add_outside_link(name)
+        for folder in starts:
+            self._list(folder)
+        while (self._pending or self._release_targets()) and not listing.overflows:
+            folder = self._pending.popleft()
+            # A link may lead back. The jail leaves out a trap whose folder exists.
+            if folder.is_outside and folder.real in listing.real_folders:
+                self._add_trap(folder.name)
             else:
-                leaves = name in listing.detours
-                is_far = is_shallow or entry.name.startswith(".") or (leaves and name not in first)
-                pending.append((name, status, is_far, is_outside or leaves))
-        if folder != ".":
-            listing.rows.append((folder, FOLDER, own.st_mode & 0o777, own.st_mtime_ns))
-    return listing
+                self._list(folder)
+        for folder in self._trapped:
+            self._add_trap(folder.name)
+        return listing
+
+    def _release_targets(self) -> bool:
+        """List the trapped folders above a link's target, which a jail must create. Return whether any."""
+        ways = self._listing.target_ways
+        self._pending += [folder for folder in self._trapped if folder.real in ways]
+        self._trapped = [folder for folder in self._trapped if folder.real not in ways]
+        return bool(self._pending)
+
+    def _add_trap(self, name: str) -> None:
+        self._listing.rows.append((name, CLOSED if name in self._listing.outside_links else UNLISTED, 0, 0))
+
+    def _list(self, folder: PendingFolder) -> None:
+        listing = self._listing
+        room = max(ENTRIES_MAX - len(listing.rows) - len(listing.links) - len(self._trapped), 0)
+        entries = [] if folder.name in self._without else entries_of(folder.name, room + 1)
+        if entries is None:
+            self._add_trap(folder.name)
+            return
+        if len(entries) > room:
+            listing.overflows = listing.overflows or folder.name
+            return
+        listing.real_folders.add(folder.real)
+        is_environment = folder.name != "." and any(one.name in ENVIRONMENT_MARKS for one in entries)
+        is_whole = not self._whole.isdisjoint([*steps_of(folder.name), *steps_of(folder.real)])
+        for entry in entries:
+            self._add(folder, entry, is_shallow=(folder.is_shallow or is_environment) and not is_whole)
+        if folder.name != ".":
+            listing.rows.append(row_of(folder.name, folder.status))
+
+    def _add(self, parent: PendingFolder, entry: os.DirEntry[str], *, is_shallow: bool) -> None:
+        name = entry.path.removeprefix("./")
+        real = f"{parent.real.removesuffix('/')}/{entry.name}"
+        if name in self._products or real in self._products:
+            return
+        status = _status(self._listing, name, entry, is_outside=parent.is_outside)
+        if status is not None and stat.S_ISREG(status.st_mode):
+            self._listing.rows.append(row_of(name, status))
+        if status is None or not stat.S_ISDIR(status.st_mode):
+            return
+        link = self._listing.outside_links.get(name)
+        real = link[1] if link else real
+        is_first = name in self._first or real in self._first
+        is_far = is_shallow or entry.name.startswith(".") or (link is not None and not is_first)
+        folder = PendingFolder(name, real, status, is_far, parent.is_outside or link is not None)
+        if is_shallow and not is_first and name not in self._without:
+            self._trapped.append(folder)
+        else:
+            self._pending.append(folder)
+
+
+def row_of(name: str, status: os.stat_result) -> Listed:
+    """Return the row of a file or a listed folder."""
+    size = FOLDER if stat.S_ISDIR(status.st_mode) else status.st_size
+    return name, size, status.st_mode & 0o777, status.st_mtime_ns
 
 
 def rows_of(names: Iterable[str]) -> list[Listed]:
@@ -107,18 +196,18 @@ def rows_of(names: Iterable[str]) -> list[Listed]:
         with suppress(OSError):
             status = Path(name).stat()
             if stat.S_ISREG(status.st_mode):
-                rows.append((name, status.st_size, status.st_mode & 0o777, status.st_mtime_ns))
+                rows.append(row_of(name, status))
     return rows
 
 
 def rows_above(names: Iterable[str], products: Collection[str], without: Collection[str]) -> list[Listed]:
     """Return the rows of the files beside those paths whose folders hold the project.
 
-    The folders beside them are left out, since they are often other projects.
+    The folders beside them belong to the fence, since they are often other projects.
     """
     parents = (one for one in _parents_outside(names) if str(one) not in without)
     above = sorted(str(one) for one in parents if Path.cwd().is_relative_to(one.resolve()))
-    entries = (entry.path for folder in above for entry in _entries(folder, ENTRIES_MAX) or ())
+    entries = (entry.path for folder in above for entry in entries_of(folder, ENTRIES_MAX) or ())
     return rows_of(name for name in entries if name not in products)
 
 
@@ -133,13 +222,24 @@ def folders_outside(names: Iterable[str]) -> set[str]:
 
 
 def _parents_outside(names: Iterable[str]) -> list[Path]:
-    """Return the folders of those paths that lie outside the project, except such as hold all a user has."""
-    wide = (Path.home().resolve(), Path(tempfile.gettempdir()).resolve())
+    """Return the folders of those paths that lie outside the project, except the wide ones."""
     parents = {Path(name).parent for name in names if not is_inside(name)}
-    return [one for one in parents if not any(each.is_relative_to(one.resolve()) for each in wide)]
+    return [one for one in parents if not is_wide(one.resolve())]
 
 
-def _entries(folder: str, count: int) -> list[os.DirEntry[str]] | None:
+def is_wide(folder: Path) -> bool:
+    """Return whether a real folder holds all that a user has, so that no miner may learn its names."""
+    return any(one.resolve().is_relative_to(folder) for one in (Path.home(), Path(tempfile.gettempdir())))
+
+
+def is_skipped(entry: os.DirEntry[str]) -> bool:
+    """Return whether an entry holds the state of Snakemake, Python or Noria, which no listing shows."""
+    with suppress(OSError):
+        return entry.name in SKIPPED or (entry.is_dir() and _is_own_state(entry.path))
+    return False
+
+
+def entries_of(folder: str, count: int) -> list[os.DirEntry[str]] | None:
     """Return a folder's first entries; None if it cannot be read."""
     try:
         with os.scandir(folder) as scan:
@@ -154,16 +254,16 @@ def _status(
     """Note an entry if it is a link, and return its status if it needs a row."""
     # Another job's temporary output may vanish meanwhile.
     with suppress(OSError):
-        if entry.name in SKIPPED or (entry.is_dir() and _is_own_state(name)):
+        if is_skipped(entry):
             return None
-        if entry.is_symlink() and is_inside(name):
+        if entry.is_symlink():
             text = os.readlink(name)  # noqa: PTH115 - it keeps the spelling
             target = _target_of(name, text)
             stays = not is_outside and (target == "." or is_inside(target))
             if stays or not Path(name).exists():
                 listing.links[name] = text
                 return None
-            listing.detours[name] = os.path.realpath(name)
+            listing.add_outside_link(name)
         return entry.stat()
     return None
 

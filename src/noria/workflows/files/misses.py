@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from noria.workflows.jail.orders import FOLDER, UNLISTED, FailureReport, Listed, Missed
+from noria.workflows.jail.orders import FOLDER, TRAPS, FailureReport, Listed, Missed
 
 REPEATS_MAX: Final = 10
 """A program often ends at the first file that it misses, so each further folder can cost a repeat."""
@@ -66,7 +66,7 @@ class MissedPaths:
         folders = set(missed["folders"])
         if not (files or folders) or self._repeats[job.jobid] >= REPEATS_MAX:
             return False
-        if not all(sizes.get(name) in (FOLDER, UNLISTED) for name in folders):
+        if not all(sizes.get(name) in (FOLDER, *TRAPS) for name in folders):
             return False
         is_known = all(sizes.get(name, 0) > 0 or name in expected for name in files)
         if not is_known or not all(map(is_offered, files)):

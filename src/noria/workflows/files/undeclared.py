@@ -146,7 +146,7 @@ class UndeclaredFiles:
         ]
         for name, (size, time_ns, mode, text, _) in held.items():
             listing.links.pop(name, None)
-            listing.detours.pop(name, None)
+            listing.outside_links.pop(name, None)
             if text and not os.path.isabs(name):  # noqa: PTH117
                 listing.links[name] = text
             elif size != REMOVED:

@@ -2,8 +2,8 @@
 
 The problem: a rule may be in any language, so only the file system can show what it has missed or changed.
 
-Terms: a *trap* stands for a folder whose names the job was not shown. A *detour* stands for a link that
-leaves the project.
+Terms: a *trap* stands for a folder whose names the job was not shown. The *fence* consists of traps and
+stand-ins around the job's outside paths.
 
 Flow: `guest` gets one of the `orders`. It lays the project's `links`, and `stand_ins` for its files and for
 the user's `programs`. It runs the steps in their `environment`, if need be in their `shadows`. It then checks

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
+from noria.workflows.jail.links import moved_folders
 from noria.workflows.jail.orders import FOLDER, REMOVED, Change
 
 OWN_FOLDERS: Final = (".snakemake", ".noria", "__pycache__")
@@ -41,7 +42,7 @@ def versions(mount: str) -> Versions:
     """Return the versions of all that lies in the folder to which the link `mount` leads."""
     return {
         os.path.relpath(path): (FOLDER, 0) if stat.S_ISDIR(one.st_mode) else (one.st_size, one.st_mtime_ns)
-        for path, one in statuses([os.readlink(mount)], OWN_FOLDERS).items()
+        for path, one in statuses([os.readlink(mount), *moved_folders()], OWN_FOLDERS).items()
     }
 
 

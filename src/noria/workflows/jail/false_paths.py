@@ -1,31 +1,23 @@
 """Finds the results that name a file by a path which it has only in a jail.
 
-A jail cannot create what lies outside the project, so it reaches such a file through a link. A program that
+A jail cannot create what lies outside its mount, so it reaches such a file through a link. A program that
 resolves the link learns another path than on the user's machine, and may write that down.
 """
 
 from __future__ import annotations
 
 import gzip
-import os
 import zipfile
 from collections.abc import Iterable, Iterator
 from typing import IO, Any, Final
 
-from noria.workflows.jail.links import DETOURS, OUTSIDE
+from noria.workflows.jail.links import OUTSIDE
 
-MARKS: Final = [text.encode(encoding) for text in (DETOURS, OUTSIDE) for encoding in ("utf-8", "utf-32-le")]
+MARKS: Final = [OUTSIDE.encode(encoding) for encoding in ("utf-8", "utf-32-le")]
 """NumPy stores strings in the second encoding."""
 BLOCK_BYTES: Final = 1 << 20
 UNPACKED_BYTES_MAX: Final = 64 << 20
 """A large file has its paths in a header. The user pays for the time: for bzip2, about ten seconds."""
-
-
-def has_moved_files() -> bool:
-    """Return whether some outside files lie below the working folder, and not at their own paths."""
-    # The worker hides these names from Python's listings.
-    folders = (f"{OUTSIDE}{level}" for level in range(1, os.getcwd().count("/") + 1))
-    return any(os.path.isdir(folder) and not os.path.islink(folder) for folder in folders)
 
 
 def with_false_paths(names: Iterable[str]) -> list[str]:

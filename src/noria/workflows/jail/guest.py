@@ -18,11 +18,11 @@ from typing import Final, TypeAlias
 
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.jail.environment import NOT_FOUND, shared_variables
-from noria.workflows.jail.false_paths import has_moved_files, with_false_paths
-from noria.workflows.jail.links import OUTSIDE, ProjectLinks
+from noria.workflows.jail.false_paths import with_false_paths
+from noria.workflows.jail.links import OUTSIDE, ProjectLinks, moved_folders, spelled, users_text
 from noria.workflows.jail.lookups import noted_lookups, observe_imports
 from noria.workflows.jail.orders import PRIVATE, STATE, JobOrder, JobReport, Measure, Missed, RuleStep
-from noria.workflows.jail.programs import lay_programs
+from noria.workflows.jail.programs import found_programs, lay_programs
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
@@ -43,15 +43,19 @@ LACKED: Final = (
     "the rule asks about your own machine, as `conda env export` does, give it `localrule: True`"
 )
 OWN_BUILD: Final = (
-    "it starts your {names}, which jobs do not get: name it in --noria-files, or give --noria-conda an "
-    "environment with it. If it is Python or from pip, run Snakemake from the same environment, and name its "
-    "package in --noria-packages. To accept a miner's program instead, name yours or its folder in "
-    "--noria-without. If the rule asks about your machine, as `conda env export` does, give it "
-    "`localrule: True`"
+    "it starts your {names}, or looks for that, but jobs do not get it: name it in --noria-files, or give "
+    "--noria-conda an environment with it. If it is Python or from pip, run Snakemake from the same "
+    "environment, and name its package in --noria-packages. To accept a miner's program instead, name yours "
+    "or its folder in --noria-without. If the rule asks about your machine, as `conda env export` does, give "
+    "it `localrule: True`"
 )
 USED: Final = (
     "it uses {names}, which it does not declare, and so did not get: add that to the rule's input or to "
     "--noria-files. If another rule writes it, add it to that rule's output too"
+)
+BEYOND: Final = (
+    "it reads {names}, which lies outside the project, and so does not travel: add that to the rule's "
+    "input or to --noria-files. If it can do without, name that in --noria-without"
 )
 ENTERED: Final = (
     "it looks into {names}, which jobs do not get: add what it needs there to the rule's input, or make the "
@@ -61,9 +65,13 @@ SETTINGS: Final = (
     "it reads your settings in {names}, which jobs do not get: move what matters into the rule, and name the "
     "file in --noria-without"
 )
-DETOURED: Final = (
+MOVED: Final = (
     "it shows the real path of a file outside the project (see {names}), which differs on its machine: make "
     "the rule local. If that text does not matter, declare the file as a log, or pass --noria-any-paths"
+)
+SEARCHED: Final = (
+    "it searches the whole working folder, where its machine also keeps outside files: search only the "
+    "folders that it needs, or make the rule local. If further finds do not matter, pass --noria-any-paths"
 )
 HIDDEN: Final = re.compile(r"(\A|/)\.(?!\./|noria-up-)")
 READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
@@ -105,15 +113,8 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
 
 def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpace) -> JobReport:
     products = [name for step in steps for name in step["products"]]
-    texts = [text for step in steps for text in step["commands"]]
-    texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
-    links = ProjectLinks(order["links"], order["detours"])
-    stand_ins = StandIns(CLOCKED, STATE)
-    made: dict[str, os.stat_result] = {}
-
-    def names_of(places: Iterable[str]) -> list[str]:
-        return scratch.names_of(links.names_of(places))
-
+    links = ProjectLinks(order["links"], order["outside_links"], os.readlink(order["mount"]))
+    new_links: list[str] = []
     try:
         for step in steps:
             _prepare(step)
@@ -121,48 +122,61 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
         Path(NOT_FOUND).write_bytes(b"")
         # The jail itself leads a product such as /tmp/a.csv to its place.
         led = set(filter(os.path.islink, products))
-        links.lay_links()
-        sent = versions(order["mount"])
-        links.lay_detours()
-        if links.taken and order["checks_paths"] and any(map(READS_LINKS.search, texts)):
-            raise RuntimeError(DETOURED.format(names=some(links.taken)))
-        # Simultaneous jobs can all append to a file only if each returns no more than its own end.
-        starts = digests_of(
-            name for name in order["growing"] if os.path.isfile(name) and os.path.getsize(name)
-        )
-        # The worker would report the files in a folder that others can read as lost results.
-        os.mkdir(PRIVATE, 0o700)
-        base = shared_variables(order)
-        base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
-        _lay_stand_ins(order, stand_ins, links, scratch)
+        links.lay()
+        scratch.link_home(order["real_home"])
+        report = _run_among_links(order, steps, links, scratch, led)
+        new_links = list(report["links"])
+    finally:
+        links.undo(products, new_links)
+    for name in new_links:
+        _hold_place(name)
+    return report
+
+
+def _run_among_links(
+    order: JobOrder, steps: list[RuleStep], links: ProjectLinks, scratch: ScratchSpace, led: set[str]
+) -> JobReport:
+    products = [name for step in steps for name in step["products"]]
+    texts = [text for step in steps for text in step["commands"]]
+    texts += [one.decode(errors="replace") for step in steps for one in step["scripts"].values()]
+    if links.respelled and order["checks_paths"] and any(map(READS_LINKS.search, texts)):
+        raise RuntimeError(MOVED.format(names=some(links.respelled)))
+    sent = versions(order["mount"])
+    spellings = links.spellings(products)
+    # Simultaneous jobs can all append to a file only if each returns no more than its own end.
+    starts = digests_of(name for name in order["growing"] if os.path.isfile(name) and os.path.getsize(name))
+    # The worker would report the files in a folder that others can read as lost results.
+    os.mkdir(PRIVATE, 0o700)
+    base = shared_variables(order)
+    base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
+    stand_ins = StandIns(CLOCKED, STATE)
+    try:
+        names_of = _lay_stand_ins(order, stand_ins, links, scratch)
         observe_imports(base, lacks_user_site=order["lacks_user_site"])
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
         measures = _run_watched(order, base, stand_ins, names_of)
         removed, remoded = stand_ins.altered()
-        gone = names_of(removed) + [name for name in sent if not os.path.lexists(name)]
         made = statuses(name for name in products if name not in led)
-        new_links = {name: links.text_of(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
+        new_links = {name: users_text(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
     finally:
         stand_ins.remove()
-        links.undo(products, [name for name, one in made.items() if stat.S_ISLNK(one.st_mode)])
-    for name in new_links:
-        _hold_place(name)
+    gone = names_of(removed) + [spelled(name, spellings) for name in sent if not os.path.lexists(name)]
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
-    laid = [*names_of(stand_ins.folders), *order["links"], *order["detours"]]
     after = versions(order["mount"])
-    changes = changes_of(sent, after, gone, laid, products)
+    changes = changes_of(sent, after, gone, stand_ins.folders, products)
     # Hidden files do not return.
-    visible = (name for name, _, _, _ in changes if not HIDDEN.search(name))
+    visible = (name for name, _, _, _ in changes if not HIDDEN.search(spelled(name, spellings)))
     _check_paths(order, [*made, *visible])
-    times = {name: after[name][1] for name, size, _, _ in changes if size >= 0}
+    times = {spelled(name, spellings): after[name][1] for name, size, _, _ in changes if size >= 0}
     times |= {name: one.st_mtime_ns for name, one in made.items() if name not in products}
+    appended = pack_changes(changes, stand_ins.appended() | grown(starts), order["side_folder"])
     return {
         "measures": measures,
-        "changes": changes,
+        "changes": [(spelled(name, spellings), size, mode, text) for name, size, mode, text in changes],
         "scratch": scratch.left(),
         "lookups": noted_lookups(order["home"]),
-        "appended": pack_changes(changes, stand_ins.appended() | grown(starts), order["side_folder"]),
+        "appended": [spelled(name, spellings) for name in appended],
         "remoded": dict(zip(names_of(remoded), remoded.values(), strict=True)),
         "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},
         "links": new_links,
@@ -170,13 +184,22 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
     }
 
 
-def _lay_stand_ins(order: JobOrder, stand_ins: StandIns, links: ProjectLinks, scratch: ScratchSpace) -> None:
+def _lay_stand_ins(
+    order: JobOrder, stand_ins: StandIns, links: ProjectLinks, scratch: ScratchSpace
+) -> Naming:
     at_home = scratch.home_rows(order["listing"])
-    listing = [(links.place_of(name), size, mode, at) for name, size, mode, at in order["listing"]]
+    placed = links.placed(order["listing"], order["fence"])
     settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
     growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
-    stand_ins.lay(listing + at_home + settings, growing)
+    stand_ins.lay(placed + at_home + settings, growing)
+    for folder in moved_folders() if order["checks_paths"] else ():
+        stand_ins.fence(folder)
     scratch.watch()
+    # Of two rows with one place, the first has made the stand-in.
+    names: dict[str, str] = {}
+    for (place, *_), (name, *_) in zip(placed, order["listing"] + order["fence"], strict=True):
+        names.setdefault(place, name)
+    return lambda places: scratch.names_of(names.get(place, place) for place in places)
 
 
 def _run_watched(
@@ -202,17 +225,20 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
     missed: Missed = {
         "files": names_of(stand_ins.used()),
         "folders": names_of(stand_ins.entered()),
-        "programs": sorted(set(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
+        "programs": sorted(found_programs().union(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     folders = order["programs"]
     own = [
         f"{folder}/{name}" for name in missed["programs"] for folder, names, *_ in folders if name in names
     ]
+    fenced = {name for name, *_ in order["fence"]} if missed["files"] else set()
     reasons = {
         SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
-        USED: missed["files"],
-        ENTERED: missed["folders"],
         OWN_BUILD: own,
+        BEYOND: [name for name in missed["files"] if name in fenced],
+        USED: missed["files"],
+        SEARCHED: [name for name in missed["folders"] if name.startswith(OUTSIDE)],
+        ENTERED: missed["folders"],
         LACKED: missed["programs"],
     }
     texts = [text.format(names=some(names)) for text, names in reasons.items() if names]
@@ -234,11 +260,11 @@ def some(names: list[str]) -> str:
 
 def _check_paths(order: JobOrder, written: list[str]) -> None:
     """Fail if a written file shows a path that is the jail's alone. Logs differ between runs in any case."""
-    if order["checks_paths"] and (order["detours"] or has_moved_files()):
+    if order["checks_paths"] and moved_folders():
         logs = {name for layer in order["layers"] for step in layer for name in step["logs"]}
         files = (name for name in written if os.path.isfile(name) and not os.path.islink(name))
         if shown := with_false_paths(name for name in files if name not in logs):
-            raise RuntimeError(DETOURED.format(names=some(shown)))
+            raise RuntimeError(MOVED.format(names=some(shown)))
 
 
 def _hold_place(link: str) -> None:

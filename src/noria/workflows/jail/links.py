@@ -1,7 +1,7 @@
-"""Gives a jail the project's symbolic links.
+"""Gives a jail the project's symbolic links, and those outside it.
 
-A jail cannot create what lies outside the project. A link that leaves it therefore takes a *detour*, to a
-place that ends with its real target. A job fails if it shows the difference.
+Each outside path has one place, so that all ways to it meet. That is its own path if the call's mount holds
+it. Any other is *moved* below the working folder, and a job fails if it shows the difference.
 """
 
 from __future__ import annotations
@@ -10,113 +10,197 @@ import os
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import cache
 from typing import Final
 
-DETOURS: Final = ".snakemake/noria-detour"
-DETOUR_START: Final = re.compile(rf".*{DETOURS}/\d+")
+from noria.workflows.jail.orders import FOLDER, Listed, OutsideLink
+
 OUTSIDE: Final = ".noria-up-"
-"""Begins the name of a folder with outside paths. It stands for the folder so many levels above."""
+"""Begins the name of a folder with moved paths. It stands for the folder so many levels above."""
 LEVEL: Final = re.compile(r"/\.noria-up-(\d+)(?=/|\Z)")
+HOPS_MAX: Final = 40
+"""Linux follows no more links on one way."""
 
 
 class ProjectLinks:
-    """The `links` and `detours` of a `JobOrder`. `taken` has the detours that lead to something sent."""
+    """The `links` and `outside_links` of a `JobOrder`, in a jail whose mount is the folder `top`.
 
-    def __init__(self, links: dict[str, str], detours: dict[str, str]) -> None:
+    Attributes
+    ----------
+    respelled
+        The links that lead to something sent, but not by the user's text.
+    """
+
+    def __init__(self, links: dict[str, str], outside_links: dict[str, OutsideLink], top: str) -> None:
         self._links = links
+        self._outside_links = outside_links
+        self._top = top
         # An outer link sorts before those that lie behind it.
-        rows = enumerate(sorted(detours.items()))
-        self._places = {name: os.path.abspath(f"{DETOURS}/{n}{target}") for n, (name, target) in rows}
-        self.taken: list[str] = []
+        self._targets = {name: self._place_of(link[1]) for name, link in sorted(outside_links.items())}
+        self._places: dict[str, str] = {}
+        """Where each outside link lies."""
+        self._moves: dict[str, list[tuple[str, str]]] = {}
+        """The old and new places of what has arrived under an outside link's name."""
+        self.respelled: list[str] = []
 
-    def place_of(self, name: str) -> str:
-        """Return where a listed path's stand-in lies."""
-        return self._places.get(name, name)
+    def placed(self, listing: list[Listed], fence: list[Listed]) -> list[Listed]:
+        """Return the rows of an order with the places of their stand-ins."""
+        rows = [(self._targets.get(name, name), size, mode, at) for name, size, mode, at in listing]
+        place_of = cache(self._place_of)
+        for path, size, mode, at in fence:
+            parent, last = os.path.split(path)
+            rows.append((place_of(path) if size == FOLDER else f"{place_of(parent)}/{last}", size, mode, at))
+        return rows
 
-    def names_of(self, places: Iterable[str]) -> list[str]:
-        """Undo `place_of`."""
-        names = {place: name for name, place in self._places.items()}
-        return [names.get(place, place) for place in places]
-
-    def lay_links(self) -> None:
-        """Create the links that stay in the project. What has arrived under one's name goes to its target."""
+    def lay(self) -> None:
+        """Create the links. What has arrived under one's name goes to its target."""
+        # Only the worker needs these, and a search that follows links would leave the project by them.
+        for level in filter(os.path.islink, _levels()):
+            os.unlink(level)
         for name, text in self._links.items():
-            os.makedirs(os.path.dirname(name) or ".", exist_ok=True)
-            if os.path.lexists(name) and not os.path.islink(name):
-                _merge(name, os.path.realpath(os.path.join(os.path.dirname(name), text)))
-            with suppress(FileExistsError):
-                os.symlink(text, name)
-
-    def lay_detours(self) -> None:
-        """Create the other links."""
-        for name, place in self._places.items():
+            place = self._place_of_link(name)
             os.makedirs(os.path.dirname(place), exist_ok=True)
-            if os.path.lexists(name):
-                os.rename(name, place)
-                self.taken.append(name)
-            os.makedirs(os.path.realpath(os.path.dirname(name)), exist_ok=True)
-            os.symlink(place, name)
+            if os.path.lexists(place) and not os.path.islink(place):
+                _merge(place, os.path.join(os.path.dirname(place), text))
+            with suppress(FileExistsError):
+                os.symlink(text, place)
+        for name, target in self._targets.items():
+            self._lay_outside_link(name, target)
+        # A text may lead through other links, so all must exist by now.
+        for name, place in self._places.items():
+            text = self._outside_links[name][0]
+            if os.path.realpath(os.path.join(os.path.dirname(place), text)) == self._targets[name]:
+                os.unlink(place)
+                os.symlink(text, place)
+            elif name in self._moves:
+                self.respelled.append(name)
 
-    def text_of(self, link: str) -> str:
-        """Return the text that a new link would have on the user's machine."""
-        text = os.readlink(link)
-        parent = os.path.realpath(os.path.dirname(link))
-        place = os.path.normpath(os.path.join(parent, text))
-        start, target = users_path(parent), users_path(place)
-        if os.path.normpath(os.path.join(start, text)) == target:
-            return text
-        return target if os.path.isabs(text) else os.path.relpath(target, start)
+    def spellings(self, products: Iterable[str]) -> dict[str, str]:
+        """Return the names by which the client knows some outside places. See `spelled`."""
+        used = (name for name in self._targets if name in self._moves or not name.startswith(("/", "../")))
+        parents = {os.path.dirname(name) for name in products} - {""}
+        return {self._targets[name]: name for name in used} | {os.path.realpath(one): one for one in parents}
 
     def undo(self, products: list[str], new_links: Iterable[str]) -> None:
         """Put the sent files and the `products` where the worker expects them, so that these return."""
-        if not self._links and not self._places:
+        if not self._links and not self._targets:
             return
-        targets = {link: self._arrival_of(os.path.realpath(link)) for link in new_links}
+        reals = {name: _real(name) for name in products if os.path.lexists(name)}
+        targets = {link: os.path.realpath(link) for link in new_links}
+        moved: dict[str, str] = {}
         for name, place in reversed(self._places.items()):
-            if os.path.islink(name) and os.readlink(name) == place:
-                os.unlink(name)
-                if os.path.lexists(place):
-                    os.rename(place, name)
-        behind = [name for name in products if os.path.lexists(name) and _real(name) != os.path.abspath(name)]
-        reals = {name: _real(name) for name in behind}
+            # A step may have replaced the link, or removed what has arrived.
+            if os.path.islink(place):
+                os.unlink(place)
+                for arrival, later in reversed(self._moves.get(name, [])):
+                    with suppress(OSError):
+                        _move(later, arrival, moved)
         for link in self._links:
-            if os.path.islink(link) and any(name.startswith(f"{link}/") for name in behind):
+            if os.path.islink(link) and any(name.startswith(f"{link}/") for name in reals):
                 os.unlink(link)
         for name, real in reals.items():
-            os.makedirs(os.path.dirname(name), exist_ok=True)
-            os.rename(real, name)
-            for link, target in targets.items():
-                if f"{target}/".startswith(f"{real}/"):
-                    targets[link] = os.path.abspath(name) + target.removeprefix(real)
+            if (place := _after(real, moved)) != _real(name):
+                _move(place, _real(name), moved)
         for link, target in targets.items():
             os.unlink(link)
-            os.symlink(target, link)
+            os.symlink(_after(target, moved), link)
 
-    def _arrival_of(self, real: str) -> str:
-        for name, place in self._places.items() if DETOURS in real else ():
-            if f"{real}/".startswith(f"{place}/"):
-                return os.path.abspath(name) + real.removeprefix(place)
-        return real
+    def _place_of(self, path: str) -> str:
+        """Return the place of an absolute path of the user's. The worker gives a sent file the same."""
+        real = os.path.realpath(path)
+        if f"{real}/".startswith(f"{self._top}/"):
+            return real
+        parts = os.path.relpath(path).split("/")
+        level = parts.count("..")
+        return os.path.realpath("/".join([f"{OUTSIDE}{level}", *parts[level:]]))
+
+    def _place_of_link(self, name: str) -> str:
+        parent, last = os.path.split(os.path.abspath(name))
+        return f"{self._place_of(parent)}/{last}"
+
+    def _lay_outside_link(self, name: str, target: str) -> None:
+        place = self._place_of_link(name)
+        # The listing may have one link under two names.
+        if os.path.islink(place):
+            return
+        os.makedirs(os.path.dirname(target), exist_ok=True)
+        if os.path.lexists(place):
+            self._moves[name] = _merge(place, target)
+        os.makedirs(os.path.dirname(place), exist_ok=True)
+        os.symlink(target, place)
+        self._places[name] = place
+
+
+def spelled(name: str, spellings: dict[str, str]) -> str:
+    """Return the client's name for a real, relative one. It knows an outside place by a link to that."""
+    if not name.startswith(("../", OUTSIDE)):
+        return name
+    return _renamed(os.path.abspath(name), spellings) or name
+
+
+def moved_folders() -> list[str]:
+    """Return the folders in the working folder that hold moved paths."""
+    return [folder for folder in _levels() if os.path.isdir(folder) and not os.path.islink(folder)]
+
+
+def users_text(link: str) -> str:
+    """Return the text that a new link would have on the user's machine."""
+    text = os.readlink(link)
+    parent = os.path.realpath(os.path.dirname(link))
+    place = os.path.normpath(os.path.join(parent, text))
+    start, target = users_path(parent), users_path(place)
+    if os.path.normpath(os.path.join(start, text)) == target:
+        return text
+    return target if os.path.isabs(text) else os.path.relpath(target, start)
 
 
 def users_path(place: str) -> str:
     """Return the path that a normal, absolute place has on the user's machine."""
-    if DETOURS in place:
-        return DETOUR_START.sub("", place)
     return os.path.normpath(LEVEL.sub(lambda found: "/.." * int(found[1]), place))
+
+
+def _levels() -> list[str]:
+    # The worker hides these names from Python's listings.
+    return [f"{OUTSIDE}{level}" for level in range(1, os.getcwd().count("/") + 1)]
 
 
 def _real(name: str) -> str:
     return os.path.join(os.path.realpath(os.path.dirname(name)), os.path.basename(name))
 
 
-def _merge(copy: str, target: str) -> None:
+def _renamed(path: str, names: dict[str, str]) -> str:
+    """Give the lowest possible folder of an absolute path its new name. Return nothing if none has one."""
+    folder = path
+    while folder != "/" and folder not in names:
+        folder = os.path.dirname(folder)
+    return names[folder] + path.removeprefix(folder) if folder != "/" else ""
+
+
+def _after(path: str, moved: dict[str, str]) -> str:
+    """Return where a path lies now. It has moved once for each link on its way."""
+    for _ in range(HOPS_MAX):
+        if not (later := _renamed(path, moved)):
+            break
+        path = later
+    return path
+
+
+def _move(old: str, new: str, moved: dict[str, str]) -> None:
+    os.makedirs(os.path.dirname(new), exist_ok=True)
+    os.rename(old, new)
+    moved[old] = new
+
+
+def _merge(copy: str, target: str) -> list[tuple[str, str]]:
+    """Move what the `target` lacks of a `copy` there, and remove the rest. Return the moves."""
+    target = _real(target) if os.path.islink(copy) else os.path.realpath(target)
     if not os.path.lexists(target):
         os.makedirs(os.path.dirname(target), exist_ok=True)
         os.rename(copy, target)
-    elif os.path.isdir(copy) and not os.path.islink(copy):
-        for name in os.listdir(copy):
-            _merge(f"{copy}/{name}", f"{target}/{name}")
-        os.rmdir(copy)
-    else:
+        return [(copy, target)]
+    if os.path.islink(copy) or not os.path.isdir(copy):
         os.unlink(copy)
+        return []
+    moves = [move for name in os.listdir(copy) for move in _merge(f"{copy}/{name}", f"{target}/{name}")]
+    os.rmdir(copy)
+    return moves

@@ -1,6 +1,6 @@
 """Notes the modules for which a job's Python programs search outside folders in vain.
 
-A job lacks most of what lies outside the project, and a jail cannot lay stand-ins there. Code that catches a
+A job lacks most of what lies outside the project, and has stand-ins for little of it. Code that catches a
 failed import would so take its fallback unnoticed. Only the client knows whether the user has such a module.
 """
 
@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.jail.links import DETOURS, OUTSIDE, users_path
+from noria.workflows.jail.links import OUTSIDE, users_path
 from noria.workflows.jail.orders import LOOKUPS_MAX, PRIVATE, STATE
 from noria.workflows.jail.scratch import TEMPORARY
 
@@ -108,7 +108,7 @@ A noted path has no ending. It ends with a slash if the import has failed, so th
 def observe_imports(variables: dict[str, str], *, lacks_user_site: bool) -> None:
     """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`."""
     project = os.getcwd()
-    moved = f"{project}/{DETOURS}", f"{project}/{OUTSIDE}"
+    moved = f"{project}/{OUTSIDE}"
     earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
     bases = [os.path.expanduser("~/.local")]
     # The jail's Python must not search a folder that the user's own ignores.

@@ -5,10 +5,15 @@ from __future__ import annotations
 from typing import Literal, TypeAlias, TypedDict
 
 Listed: TypeAlias = tuple[str, int, int, int]
-"""A path with its size, mode and time in ns. A folder has one of the two sizes below."""
+"""A path with its size, mode and time in ns. A folder has one of the four sizes below."""
 FOLDER = -1
 UNLISTED = -2
 """A folder whose entries the listing leaves out. A job that enters it fails."""
+FENCED = -6
+"""Such a folder in a fence. No repeat shows all below it, so a search counts only where the disk notes it."""
+CLOSED = -7
+"""Such a folder that a search would pass by on the user's machine too: a link, or an unreadable one."""
+TRAPS = UNLISTED, FENCED, CLOSED
 
 REMOVED = -3
 """The size in a report of a path that a job has removed. No listing has it."""
@@ -24,6 +29,8 @@ R_LIBRARY = "lib/R/library"
 
 Change: TypeAlias = tuple[str, int, int, str]
 """An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
+OutsideLink: TypeAlias = tuple[str, str]
+"""The text and the real target of a link that leaves the project, or lies outside it."""
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
 ProgramRole: TypeAlias = Literal["yields", "precedes", "python"]
@@ -112,8 +119,10 @@ class JobOrder(TypedDict):
         The steps. Those of one layer run at the same time.
     listing
         The project's paths. Each that the jail lacks gets a stand-in.
-    links, detours
-        The texts of the project's links, and the real targets of those that leave it.
+    fence
+        The real paths beside the way to the job's outside paths. These get stand-ins too.
+    links, outside_links
+        The texts of the links that stay in the project or lead nowhere, and all other links.
     growing
         The undeclared files of earlier jobs. A job may append to these without their content.
     mount
@@ -145,8 +154,9 @@ class JobOrder(TypedDict):
 
     layers: list[list[RuleStep]]
     listing: list[Listed]
+    fence: list[Listed]
     links: dict[str, str]
-    detours: dict[str, str]
+    outside_links: dict[str, OutsideLink]
     growing: list[str]
     mount: str
     side_folder: str

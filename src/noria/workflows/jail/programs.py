@@ -1,6 +1,7 @@
 """Lays stand-ins on a job's ``PATH``, for those of the user's programs that it does not get.
 
 Without them, a search would go on, and so find a miner's program of the same name, or lead to a fallback.
+To find one counts like starting it, because a rule may write its path down, or look for files beside it.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from noria.workflows.jail.environment import PYTHON_VARIABLE, SEARCH_VARIABLE
 from noria.workflows.jail.orders import PRIVATE, ProgramFolder
 
 FOLDER: Final = f"{PRIVATE}/programs"
+FIRST: Final = f"{FOLDER}/bin"
 PROGRAM: Final = """\
 name=${{0##*/}}
 test -x {folder}/"$name" && exec {folder}/"$name" "$@"
@@ -34,15 +36,15 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
 
     This must precede the stand-ins for files, since it would take those for programs, and enter their traps.
     """
-    first = f"{FOLDER}/bin"
-    os.makedirs(first)
-    entries = [first, *search.split(":")]
+    os.makedirs(FIRST)
+    entries = [FIRST, *search.split(":")]
     # The rest of the path belongs to the machine.
     brought = [one for one in entries if one.startswith(("/packages/", "/noria/", f"{os.getcwd()}/"))]
     provided = _names_in(brought)
     # Dash drops exported functions. With -p, bash passes them on, but runs neither them nor BASH_ENV.
     bash = shutil.which("bash", path=os.defpath)
     head = f"#!{bash} -p\n" if bash else "#!/bin/sh\n"
+    missing = []
     for index, (folder, names, role, others) in enumerate(folders):
         needed = set(names) - provided if role == "yields" else set(names)
         # Rules look for a tool's data beside the path that `which` shows, so a sent one keeps its own.
@@ -56,8 +58,19 @@ def lay_programs(folders: list[ProgramFolder], search: str, notes: str) -> str:
         script.write_text(head + (PYTHON if role == "python" else failing))
         script.chmod(0o755)
         for name in needed:
-            os.symlink(script, f"{first}/{name}")
+            os.symlink(script, f"{FIRST}/{name}")
+            if role != "python" and not shutil.which(f"{folder}/{name}"):
+                missing.append(name)
+    # To follow a link sets its access time. The other time marks those of the missing programs.
+    for name in missing:
+        os.utime(f"{FIRST}/{name}", ns=(0, 0), follow_symlinks=False)
     return ":".join(entries) if folders else search
+
+
+def found_programs() -> set[str]:
+    """Return the programs that the job lacks, and whose stand-ins a step has found."""
+    statuses = {name: os.lstat(f"{FIRST}/{name}") for name in os.listdir(FIRST)}
+    return {name for name, one in statuses.items() if one.st_atime_ns and not one.st_mtime_ns}
 
 
 def _unfound(names: Iterable[str], entries: list[str]) -> set[str]:

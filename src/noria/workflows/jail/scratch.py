@@ -40,20 +40,24 @@ class ScratchSpace:
         self._laid: set[str] = set()
 
     def prepare(self, real_home: str) -> None:
-        """Empty the home folder of all but caches, and link it to what the job has of the user's.
-
-        If that is a link itself, the project lies below its target, the `real_home`.
-        """
+        """Empty the home folder of all but caches, and `link_home`."""
         # A jail keeps this folder, so a result would otherwise depend on which jobs it has run.
         for path in _paths_in(self._home):
             if os.path.islink(path) or _is_left(path):
                 shutil.rmtree(path, ignore_errors=True)
                 with suppress(OSError):
                     os.unlink(path)
+        self._taken = {path for folder in TEMPORARY for path in _paths_in(folder)}
+        self.link_home(real_home)
+
+    def link_home(self, real_home: str) -> None:
+        """Link the home folder to what the job has of the user's.
+
+        If that is a link itself, the project lies below its target, the `real_home`.
+        """
         for path in filter(self._is_shown, _paths_in(real_home) + _paths_in(self._users_home)):
             with suppress(FileExistsError):
                 os.symlink(path, os.path.join(self._home, os.path.basename(path)))
-        self._taken = {path for folder in TEMPORARY for path in _paths_in(folder)}
         self._taken.update(filter(os.path.islink, _paths_in(self._home)))
 
     def home_rows(self, listing: list[Listed]) -> list[Listed]:

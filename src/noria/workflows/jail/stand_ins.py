@@ -17,7 +17,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
-from noria.workflows.jail.orders import FOLDER, UNLISTED, Listed
+from noria.workflows.jail.orders import FENCED, FOLDER, TRAPS, UNLISTED, Listed
 
 ACCESS: Final = 0x1
 MODIFY: Final = 0x2
@@ -88,7 +88,11 @@ class StandIns:
         """The status of each shared file's copy, and where the file itself waits."""
         self._modes: dict[str, int] = {}
         self._traps: dict[str, str] = {}
-        self._trap_folder = tempfile.mkdtemp(dir=clocked)
+        self._holders: set[str] = set()
+        self._fenced: set[str] = set()
+        """The folders with traps of the listing, and the others whose listing counts."""
+        # The search for scratch files would follow the traps in a visible folder.
+        self._trap_folder = tempfile.mkdtemp(prefix=".", dir=clocked)
         self._aside = aside or self._trap_folder
         self.folders: list[str] = []
 
@@ -98,10 +102,11 @@ class StandIns:
         To append to one of the `growing` files does not count as a use.
         """
         parents = {""}
-        for name, size, mode, time_ns in listing:
+        # A folder that has a trap under one name may be listed under another.
+        for name, size, mode, time_ns in sorted(listing, key=lambda row: row[1] in TRAPS):
             try:
                 if (parent := os.path.dirname(name)) not in parents:
-                    # A detour through which nothing is sent still leads nowhere.
+                    # An outside link through which nothing is sent still leads nowhere.
                     os.makedirs(os.path.realpath(parent), exist_ok=True)
                     parents.add(parent)
                 self._lay_path(name, size, mode, time_ns)
@@ -116,20 +121,29 @@ class StandIns:
                 self._modes[name] = mode | 0o500
                 os.chmod(name, mode | 0o500)
                 os.utime(name, ns=(time_ns, time_ns))
+        # The project's own folder has a trap only for one that the user cannot read either.
+        self._holders.discard("")
         # A search takes a trap for a link, and passes it by. But it must first list the trap's folder.
-        # Only that folder's time shows this, since the miner's own count of the disk opens every folder.
-        for folder in self._trap_holders():
-            os.utime(folder, ns=(0, os.stat(folder).st_mtime_ns))
+        for folder in self._holders | self._fenced:
+            _forget_listings(folder)
+        for trap in self._traps.values():
+            os.utime(trap, ns=(0, 0), follow_symlinks=False)
         self._growing = [name for name in growing if name in self._files]
         for name in self._growing:
             self._reads.add(name, READ_EVENTS)
 
+    def fence(self, folder: str) -> None:
+        """Count a folder as `entered` once a step lists it."""
+        self._fenced.add(folder)
+        _forget_listings(folder)
+
     def entered(self) -> list[str]:
         """Return the folders whose missing entries may have mattered, or of which this disk cannot tell."""
         followed = {name for name, trap in self._traps.items() if os.lstat(trap).st_atime_ns}
-        listed = set(filter(os.path.isdir, self._trap_holders()))
+        listed = set(filter(os.path.isdir, self._holders))
         if _notes_listings(self._aside):
-            listed = {folder for folder in listed if os.stat(folder).st_atime_ns}
+            watched = listed.union(filter(os.path.isdir, self._fenced))
+            listed = {folder for folder in watched if os.stat(folder).st_atime_ns}
         return sorted(followed | listed)
 
     def used(self) -> list[str]:
@@ -178,13 +192,13 @@ class StandIns:
                 os.replace(shared, name)
         shutil.rmtree(self._trap_folder, ignore_errors=True)
 
-    def _trap_holders(self) -> set[str]:
-        # The project's own folder has a trap only for one that the user cannot read either.
-        return set(map(os.path.dirname, self._traps)) - {""}
-
     def _lay_path(self, name: str, size: int, mode: int, time_ns: int) -> None:
-        if size == UNLISTED:
+        if size in TRAPS:
             self._lay_trap(name)
+            if size == UNLISTED:
+                self._holders.add(os.path.dirname(name))
+            elif size == FENCED:
+                self._fenced.add(os.path.dirname(name))
         elif size == FOLDER:
             os.makedirs(name, exist_ok=True)
             self.folders.append(name)
@@ -199,7 +213,6 @@ class StandIns:
         trap = f"{self._trap_folder}/{len(self._traps)}"
         os.symlink(trap, name)
         os.symlink(trap, trap)
-        os.utime(trap, ns=(0, 0), follow_symlinks=False)
         self._links[name] = os.lstat(name)
         self._traps[name] = trap
 
@@ -255,6 +268,11 @@ def _checked(result: int) -> int:
             "that rules do not search in --noria-without"
         )
     return result
+
+
+def _forget_listings(folder: str) -> None:
+    """Clear a folder's access time. Inotify cannot serve, since the miner's count of the disk opens all."""
+    os.utime(folder, ns=(0, os.stat(folder).st_mtime_ns))
 
 
 def _notes_listings(folder: str) -> bool:

@@ -1,0 +1,109 @@
+"""A rule that looks around outside its working folder gets a local run's result, or fails and says why."""
+
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from noria.workflows.files import fence
+from noria.workflows.files.listing import list_project
+from noria.workflows.jail import stand_ins
+from noria.workflows.jail.orders import FOLDER
+from tests.native.jails import require_jail
+from tests.workflows.running import IN_JAIL, project_with, snakemake
+
+RULES = """
+    workdir: "run"
+    DISK = config["disk"]
+    LOOKS = {
+        "index": ("ref", "test -e $(realpath $1).fai"),
+        "share": ("tool", "test -e $(dirname $(realpath $1))/../share"),
+        "same": (["ref", "twin"], "test $1 -ef $2"),
+        "nested": (["raw", "twin"], "test $1/ref -ef $2"),
+        "kinds": (DISK + "/set", "test -L $1/link -a ! -L $1/plain -a -s $1/link"),
+        "returns": ([], "d=war; test -e $(echo $d | rev)/../set/plain -a -e raw/ref"),
+        "above": ([], "test -e $(dirname $PWD)/unnamed/a"),
+        "pattern": ([], "ls $(dirname $PWD)/*/a"),
+        "reads": ("tool", "grep -q kit $(realpath $1).conf"),
+        "deep": ([], "test -e $(dirname $PWD)/unnamed/deep/b"),
+        "search": ([], "find $(dirname $PWD) -name b | grep -q ."),
+        "count": ("raw", "test $(find . -name ref.fai | wc -l) = 0"),
+    }
+    for name, (inputs, look) in LOOKS.items():
+        rule:
+            name: name
+            input: inputs
+            output: name + ".out"
+            params: look=look
+            shell: "set -- {input}; if {params.look}; then echo yes; else echo no; fi > {output}"
+    rule writes:
+        input: "results/old"
+        output: "results/made", "results/link", DISK + "/direct/made"
+        shell:
+            "cp {input} {output[0]}; ln -s made {output[1]}; touch {output[2]};"
+            "echo 1 > {output[0]}.side; echo 2 > {output[2]}.side"
+"""
+DISK_FILES = ["raw/ref", "raw/ref.fai", "set/plain", "results/old"]
+DISK_FILES += ["kit/bin/tool", "kit/bin/tool.conf", "kit/share"]
+LINKS = {"ref": "raw/ref", "twin": "raw/ref", "raw": "raw", "tool": "kit/bin/tool", "results": "results"}
+ALIKE = ["index", "share", "same", "nested", "kinds", "returns", "above", "pattern"]
+
+
+def _project(parent: Path, disk: Path) -> Path:
+    folder = project_with(parent, RULES, dict.fromkeys(["unnamed/a", "unnamed/deep/b", "run/own"], "1"))
+    for name in DISK_FILES:
+        (disk / name).parent.mkdir(parents=True, exist_ok=True)
+        (disk / name).write_text(name)
+    (disk / "set/link").symlink_to("../kit/share")
+    for name, target in LINKS.items():
+        (folder / "run" / name).symlink_to(disk / target)
+    return folder
+
+
+@pytest.mark.parametrize("is_moved", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, is_moved):
+    require_jail()
+    disk = tmp_path / "disk"
+    if is_moved:
+        # No folder that a jail could mount holds both this one and the project.
+        disk = Path(tempfile.mkdtemp(dir="/tmp"))
+        request.addfinalizer(lambda: shutil.rmtree(disk))
+    folder = _project(tmp_path, disk)
+    refused = {"deep": f"it looks into '{folder}/unnamed/deep'"}
+    refused["reads"] = f"it reads '{disk}/kit/bin/tool.conf'"
+    alike = list(ALIKE)
+    if stand_ins._notes_listings(str(disk)):
+        if is_moved:
+            refused["count"] = "it searches the whole working folder"
+        else:
+            refused["search"] = f"it looks into '{folder}/unnamed'"
+            alike.append("count")
+    options = *IN_JAIL, "--keep-going", "--config", f"disk={disk}"
+    done = snakemake(folder, *alike, *refused, "writes", *options)
+    for rule in alike:
+        assert f"{rule} failed on Noria" not in done.stdout, done.stdout
+        assert (folder / f"run/{rule}.out").read_text().endswith("yes\n"), rule
+    for rule, reason in refused.items():
+        assert f"{rule} failed on Noria: {reason}" in done.stdout, done.stdout
+    made = [disk / "results" / name for name in ("made", "link", "made.side")] + [disk / "direct/made.side"]
+    assert [path.read_text() for path in made] == ["results/old", "results/old", "1\n", "2\n"], done.stdout
+    assert (disk / "results/link").readlink() == Path("made")
+    assert "without declaring" not in done.stdout
+
+
+def test_a_fence_shows_two_levels_at_most_and_nothing_of_a_wide_folder(tmp_path, monkeypatch):
+    names = ["../other/a", "../other/deep/b", "../closed/c", "../../beside"]
+    monkeypatch.chdir(project_with(tmp_path / "home/work", "", dict.fromkeys(names, "1")))
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    work = Path.cwd().parent
+    assert fence.folders_to_fence([work.parent], [Path("/net"), work.parent / "far/bin"]) == {
+        f"{work.parent}/far",
+        f"{work.parent}/far/bin",
+    }
+    everything = {str(path) for path in work.rglob("*")} | {str(work)}
+    built = fence.build_fence({str(work)}, everything, list_project([], [], set()), set(), ["../closed"])
+    shown = {str(Path(name).relative_to(work)): size for name, size, _, _ in built.rows}
+    assert shown.keys() == {".", "project", "other", "other/a", "other/deep", "closed"}
+    assert shown["closed"] == FOLDER
+    assert not built.openers
