@@ -37,6 +37,14 @@ RULES = """
             output: name + ".out"
             params: look=look
             shell: "set -- {input}; if {params.look}; then echo yes; else echo no; fi > {output}"
+    rule edits:
+        input: "notes"
+        output: touch("edited")
+        shell: "echo more >> {input}"
+    rule rereads:
+        input: "edited", DISK + "/notes/today"
+        output: "reread"
+        shell: "cp {input[1]} {output}"
     rule writes:
         input: "results/old"
         output: "results/made", "results/link", DISK + "/direct/made"
@@ -45,8 +53,9 @@ RULES = """
             "echo 1 > {output[0]}.side; echo 2 > {output[2]}.side"
 """
 DISK_FILES = ["raw/ref", "raw/ref.fai", "set/plain", "results/old"]
-DISK_FILES += ["kit/bin/tool", "kit/bin/tool.conf", "kit/share"]
+DISK_FILES += ["kit/bin/tool", "kit/bin/tool.conf", "kit/share", "notes/today"]
 LINKS = {"ref": "raw/ref", "twin": "raw/ref", "raw": "raw", "tool": "kit/bin/tool", "results": "results"}
+LINKS |= {"notes": "notes/today"}
 ALIKE = ["index", "share", "same", "nested", "kinds", "returns", "above", "pattern"]
 
 
@@ -80,7 +89,7 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
             refused["search"] = f"it looks into '{folder}/unnamed'"
             alike.append("count")
     options = *IN_JAIL, "--keep-going", "--config", f"disk={disk}"
-    done = snakemake(folder, *alike, *refused, "writes", *options)
+    done = snakemake(folder, *alike, *refused, "writes", "rereads", *options)
     for rule in alike:
         assert f"{rule} failed on Noria" not in done.stdout, done.stdout
         assert (folder / f"run/{rule}.out").read_text().endswith("yes\n"), rule
@@ -89,7 +98,8 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
     made = [disk / "results" / name for name in ("made", "link", "made.side")] + [disk / "direct/made.side"]
     assert [path.read_text() for path in made] == ["results/old", "results/old", "1\n", "2\n"], done.stdout
     assert (disk / "results/link").readlink() == Path("made")
-    assert "without declaring" not in done.stdout
+    assert "writes has written" not in done.stdout
+    assert f"an earlier job has changed its input '{disk}/notes/today'" in done.stdout, done.stdout
 
 
 def test_a_fence_shows_two_levels_at_most_and_nothing_of_a_wide_folder(tmp_path, monkeypatch):

@@ -122,7 +122,7 @@ class FileChooser:
                 "name large folders in --noria-without, if rules declare all they need of them"
             )
         declared = self._behind_links(listing, inputs)
-        if edited := self._undeclared.outdated(inputs | declared | self._shared):
+        if edited := self._undeclared.outdated(_with_real_names(inputs | declared | self._shared)):
             raise RuleRefused(
                 f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
                 "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"

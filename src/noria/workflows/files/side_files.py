@@ -31,6 +31,7 @@ from noria.workflows.files.undeclared import (
     ChangeRecord,
     UndeclaredFiles,
     key_of,
+    real_key_of,
 )
 from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport, Listed
 from noria.workflows.jail.scratch import LEFT_MAX
@@ -114,7 +115,9 @@ class SideFiles:
                     new[name] = ChangeRecord(RETURNED, Path(name).stat().st_mtime_ns)
                 elif not text and self._is_same(name, folder / str(index)):
                     del new[name]
-        self._record.note(new)
+        # Other links may lead to a file whose new content is lost.
+        edited = (name for name, record in new.items() if record.size >= 0 and Path(name).is_file())
+        self._record.note({real_key_of(name): new[name] for name in edited} | new)
         self.returned = set(filter(self._record.has_returned, new))
         lost = {name for name, record in new.items() if self._is_lost(name, record)}
         self.lost = sorted(lost - {name.rpartition("/")[0] for name in lost} - {*self.clashed}) + odd

@@ -105,7 +105,10 @@ class UndeclaredFiles:
         return _time_ns(name) == record.time_ns and Path(name).is_file()
 
     def holds(self, name: str) -> bool:
-        """Return whether this machine lacks the latest version of a file."""
+        """Return whether this machine lacks the latest version of a file, by whichever link it is named."""
+        return bool(self._records) and (self._holds(name) or self._holds(real_key_of(name)))
+
+    def _holds(self, name: str) -> bool:
         record = self.get(name)
         if record is None or record.size in (RETURNED, REMODED):
             return False
@@ -126,7 +129,7 @@ class UndeclaredFiles:
         """Return this machine's files at or below the `paths` that a job has since changed or removed."""
         starts = tuple("" if path == "." else f"{key_of(path)}/" for path in paths)
         below = (name for name in self._snapshot() if f"{name}/".startswith(starts))
-        here = (name for name in below if os.path.lexists(name) and self.holds(name))
+        here = (name for name in below if os.path.lexists(name) and self._holds(name))
         return sorted(name for name in here if not (self.is_scratch(name) and Path(name).is_dir()))
 
     def amend(self, listing: ProjectListing, products: Collection[str]) -> list[str]:
@@ -138,7 +141,7 @@ class UndeclaredFiles:
         records = {name: one for name, one in self._snapshot().items() if not f"{name}/".startswith(own)}
         if not records:
             return []
-        held = {name: record for name, record in records.items() if self.holds(name)}
+        held = {name: record for name, record in records.items() if self._holds(name)}
         modes = {name: record.mode for name, record in records.items() if _has_old_mode(name, record)}
         rows = ((key_of(row[0]), *row) for row in listing.rows)
         listing.rows = [
@@ -169,6 +172,11 @@ def key_of(name: str) -> str:
     if name.startswith(("/", ".")):
         return normal_name(os.path.abspath(script_name(name)))  # noqa: PTH100 - it keeps links
     return name
+
+
+def real_key_of(name: str) -> str:
+    """Return the name in the record of the path to which a name leads."""
+    return normal_name(os.path.realpath(key_of(name)))
 
 
 def _time_ns(name: str) -> int | None:

@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.jail.environment import NOT_FOUND, shared_variables
 from noria.workflows.jail.false_paths import with_false_paths
-from noria.workflows.jail.links import OUTSIDE, ProjectLinks, moved_folders, spelled, users_text
+from noria.workflows.jail.links import OUTSIDE, ProjectLinks, moved_folders, users_text
 from noria.workflows.jail.lookups import noted_lookups, observe_imports
 from noria.workflows.jail.orders import PRIVATE, STATE, JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.jail.programs import found_programs, lay_programs
@@ -142,7 +142,7 @@ def _run_among_links(
     if links.respelled and order["checks_paths"] and any(map(READS_LINKS.search, texts)):
         raise RuntimeError(MOVED.format(names=some(links.respelled)))
     sent = versions(order["mount"])
-    spellings = links.spellings(products)
+    spelled = links.spelling(products)
     # Simultaneous jobs can all append to a file only if each returns no more than its own end.
     starts = digests_of(name for name in order["growing"] if os.path.isfile(name) and os.path.getsize(name))
     # The worker would report the files in a folder that others can read as lost results.
@@ -160,23 +160,23 @@ def _run_among_links(
         new_links = {name: users_text(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
     finally:
         stand_ins.remove()
-    gone = names_of(removed) + [spelled(name, spellings) for name in sent if not os.path.lexists(name)]
+    gone = names_of(removed) + [spelled(name) for name in sent if not os.path.lexists(name)]
     for name in (name for step in steps for name in [*step["pipes"], *step["scripts"]]):
         Path(name).unlink(missing_ok=True)
     after = versions(order["mount"])
     changes = changes_of(sent, after, gone, stand_ins.folders, products)
     # Hidden files do not return.
-    visible = (name for name, _, _, _ in changes if not HIDDEN.search(spelled(name, spellings)))
+    visible = (name for name, _, _, _ in changes if not HIDDEN.search(spelled(name)))
     _check_paths(order, [*made, *visible])
-    times = {spelled(name, spellings): after[name][1] for name, size, _, _ in changes if size >= 0}
+    times = {spelled(name): after[name][1] for name, size, _, _ in changes if size >= 0}
     times |= {name: one.st_mtime_ns for name, one in made.items() if name not in products}
     appended = pack_changes(changes, stand_ins.appended() | grown(starts), order["side_folder"])
     return {
         "measures": measures,
-        "changes": [(spelled(name, spellings), size, mode, text) for name, size, mode, text in changes],
+        "changes": [(spelled(name), size, mode, text) for name, size, mode, text in changes],
         "scratch": scratch.left(),
         "lookups": noted_lookups(order["home"]),
-        "appended": [spelled(name, spellings) for name in appended],
+        "appended": [spelled(name) for name in appended],
         "remoded": dict(zip(names_of(remoded), remoded.values(), strict=True)),
         "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},
         "links": new_links,

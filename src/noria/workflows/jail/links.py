@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache
 from typing import Final
@@ -75,11 +75,23 @@ class ProjectLinks:
             elif name in self._moves:
                 self.respelled.append(name)
 
-    def spellings(self, products: Iterable[str]) -> dict[str, str]:
-        """Return the names by which the client knows some outside places. See `spelled`."""
-        used = (name for name in self._targets if name in self._moves or not name.startswith(("/", "../")))
+    def spelling(self, products: Iterable[str]) -> Callable[[str], str]:
+        """Return a function from real, relative names to those by which the client knows these paths.
+
+        The way to a job's own files counts first, and then any of the project's links.
+        """
         parents = {os.path.dirname(name) for name in products} - {""}
-        return {self._targets[name]: name for name in used} | {os.path.realpath(one): one for one in parents}
+        own = {self._targets[name]: name for name in self._moves}
+        own |= {os.path.realpath(name): name for name in parents}
+        others = {place: name for name, place in self._targets.items() if not name.startswith(("/", "../"))}
+
+        def spelled(name: str) -> str:
+            if not name.startswith(("../", OUTSIDE)):
+                return name
+            path = os.path.abspath(name)
+            return _renamed(path, own) or _renamed(path, others) or name
+
+        return spelled
 
     def undo(self, products: list[str], new_links: Iterable[str]) -> None:
         """Put the sent files and the `products` where the worker expects them, so that these return."""
@@ -129,13 +141,6 @@ class ProjectLinks:
         os.makedirs(os.path.dirname(place), exist_ok=True)
         os.symlink(target, place)
         self._places[name] = place
-
-
-def spelled(name: str, spellings: dict[str, str]) -> str:
-    """Return the client's name for a real, relative one. It knows an outside place by a link to that."""
-    if not name.startswith(("../", OUTSIDE)):
-        return name
-    return _renamed(os.path.abspath(name), spellings) or name
 
 
 def moved_folders() -> list[str]:
