@@ -28,6 +28,7 @@ RULES = """
         "reads": ("tool", "grep -q kit $(realpath $1).conf"),
         "deep": ([], "test -e $(dirname $PWD)/unnamed/deep/b"),
         "search": ([], "find $(dirname $PWD) -name b | grep -q ."),
+        "follows": ("twin", "test $(stat -Lc %s $(echo raf | rev)) = 10"),
         "count": ("raw", "test $(find . -name ref.fai | wc -l) = 0"),
     }
     for name, (inputs, look) in LOOKS.items():
@@ -37,6 +38,13 @@ RULES = """
             output: name + ".out"
             params: look=look
             shell: "set -- {input}; if {params.look}; then echo yes; else echo no; fi > {output}"
+    rule block:
+        output: "block.out"
+        run: Path(output[0]).write_text("yes\\n")
+    rule private:
+        output: "private.out"
+        params: top=workflow.basedir
+        shell: "cat $(echo nwo | rev)/*.bin > {output}"
     rule edits:
         input: "notes"
         output: touch("edited")
@@ -53,14 +61,17 @@ RULES = """
             "echo 1 > {output[0]}.side; echo 2 > {output[2]}.side"
 """
 DISK_FILES = ["raw/ref", "raw/ref.fai", "set/plain", "results/old"]
-DISK_FILES += ["kit/bin/tool", "kit/bin/tool.conf", "kit/share", "notes/today"]
+DISK_FILES += ["kit/bin/tool", "kit/bin/tool.conf", "kit/share", "notes/today", "runs/1/a/b"]
 LINKS = {"ref": "raw/ref", "twin": "raw/ref", "raw": "raw", "tool": "kit/bin/tool", "results": "results"}
-LINKS |= {"notes": "notes/today"}
-ALIKE = ["index", "share", "same", "nested", "kinds", "returns", "above", "pattern"]
+LINKS |= {"notes": "notes/today", "far": "runs/1/a/b"}
+ALIKE = ["index", "share", "same", "nested", "kinds", "returns", "above", "pattern", "count", "follows"]
+ALIKE += ["block"]
 
 
 def _project(parent: Path, disk: Path) -> Path:
-    folder = project_with(parent, RULES, dict.fromkeys(["unnamed/a", "unnamed/deep/b", "run/own"], "1"))
+    folder = project_with(parent, RULES, dict.fromkeys(["unnamed/a", "unnamed/deep/b", "run/note"], "1"))
+    (folder / "run/own").mkdir()
+    (folder / "run/own/large.bin").write_bytes(bytes(1 << 20))
     for name in DISK_FILES:
         (disk / name).parent.mkdir(parents=True, exist_ok=True)
         (disk / name).write_text(name)
@@ -80,17 +91,14 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
         request.addfinalizer(lambda: shutil.rmtree(disk))
     folder = _project(tmp_path, disk)
     refused = {"deep": f"it looks into '{folder}/unnamed/deep'"}
+    refused["private"] = "it uses 'own/large.bin'"
     refused["reads"] = f"it reads '{disk}/kit/bin/tool.conf'"
-    alike = list(ALIKE)
     if stand_ins._notes_listings(str(disk)):
-        if is_moved:
-            refused["count"] = "it searches the whole working folder"
-        else:
-            refused["search"] = f"it looks into '{folder}/unnamed'"
-            alike.append("count")
+        reason = "it searches a folder in which" if is_moved else f"it looks into '{folder}/unnamed'"
+        refused["search"] = reason
     options = *IN_JAIL, "--keep-going", "--config", f"disk={disk}"
-    done = snakemake(folder, *alike, *refused, "writes", "rereads", *options)
-    for rule in alike:
+    done = snakemake(folder, *ALIKE, *refused, "writes", "rereads", *options)
+    for rule in ALIKE:
         assert f"{rule} failed on Noria" not in done.stdout, done.stdout
         assert (folder / f"run/{rule}.out").read_text().endswith("yes\n"), rule
     for rule, reason in refused.items():

@@ -32,7 +32,7 @@ from noria.workflows.files.listing import (
 )
 from noria.workflows.files.misses import MissedPaths
 from noria.workflows.files.sources import ProjectSources
-from noria.workflows.files.undeclared import UndeclaredFiles
+from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 from noria.workflows.jail.orders import Listed, Missed
 from noria.workflows.software.carried import CarriedPackages, files_below
 
@@ -110,17 +110,19 @@ class FileChooser:
         is_steady = self.files.is_steady
         editable = _editable_names(carried, is_steady)
         # Python lists the folders from which it imports, and each such listing would cost a repeat.
-        named.listed |= folders_outside([*editable, *(name for name in named.code if name.endswith(".py"))])
+        scripts = [name for name in named.code if name.endswith(".py")]
+        named.listed |= folders_outside([*editable, *scripts])
+        named.searched.update(str(Path(name).parent) for name in scripts if not is_inside(name))
         sent = inputs | editable | sendable(named, lambda name: name not in products and is_steady(name))
         sent |= self._missed_files(job, named) - products
         listing = self._listing(named, sent, products)
-        fenced = self._folders_to_fence(named, sent | products, listing)
-        fence = build_fence(fenced, self._opened, listing, _with_real_names(products), self._without)
+        fence = self._fence(named, sent, products, listing)
         if folder := listing.overflows or fence.overflows:
             raise RuleRefused(
-                f"the project has over {ENTRIES_MAX:,} files, such as those in {folder!r}: "
+                f"it lies among over {ENTRIES_MAX:,} files, such as those in {folder!r}: "
                 "name large folders in --noria-without, if rules declare all they need of them"
             )
+        listing.drop_trapped_targets(fence.real_traps, fence.real_folders)
         declared = self._behind_links(listing, inputs)
         if edited := self._undeclared.outdated(_with_real_names(inputs | declared | self._shared)):
             raise RuleRefused(
@@ -143,6 +145,7 @@ class FileChooser:
         # An index, or another file of the same name, usually lies beside a declared one.
         stems = {os.path.splitext(name)[0] for name in _with_real_names(inputs | products)}  # noqa: PTH122
         targets = (target for _, target in listing.outside_links.values())
+        outside = (key_of(name) for name in sent | products if not is_inside(name))
         return ChosenFiles(
             entries=[WHOLE + name if name in hidden else self._entry(name) for name in names],
             moved=sorted(moved),
@@ -152,7 +155,7 @@ class FileChooser:
             words=named.words | stems,
             listing=listing,
             fence=fence,
-            levels=levels_of(fenced.union(targets)),
+            levels=levels_of(fence.real_folders.union(targets, outside)),
             growing=growing,
             expected=expected,
             listed=listed,
@@ -205,9 +208,9 @@ class FileChooser:
         listing.rows += rows_above(sent | products, own, self._without)
         return listing
 
-    def _folders_to_fence(self, named: NamedPaths, own: set[str], listing: ProjectListing) -> set[str]:
-        """Return the folders on the way to a job's `own` paths, and to the targets of the links near it."""
-        paths = own | self._shared
+    def _fence(self, named: NamedPaths, sent: set[str], products: set[str], listing: ProjectListing) -> Fence:
+        """Return the fence around a job's outside paths, and around the targets of the links near it."""
+        paths = sent | products | self._shared
         ways = {step for name in paths for step in steps_of(name)}
         whole = paths | named.listed
         links = listing.outside_links.items()
@@ -219,7 +222,14 @@ class FileChooser:
         holders.update(one.parent for one in targets if not one.is_dir())
         # With ``--directory``, the user's project reaches up to the Snakefile.
         holders.add(common_folder(self._snakefile_folder))
-        return folders_to_fence(holders, (one.parent for one in targets))
+        folders = folders_to_fence(holders, (one.parent for one in targets))
+        searched = {
+            one for one in map(os.path.realpath, named.searched) if folders.intersection(steps_of(one))
+        }
+        folders |= folders_to_fence(map(Path, searched), ())
+        return build_fence(
+            folders, self._opened | searched, listing, _with_real_names(products), self._without
+        )
 
     def _behind_links(self, listing: ProjectListing, names: set[str]) -> set[str]:
         """Return the paths to send for some names, so that the project's links lead to them."""

@@ -23,11 +23,14 @@ class Fence:
     """The `rows` of a `JobOrder`'s fence, by their real paths. It ends at the folder that `overflows`.
 
     If a job has looked into one of the `openers`, its repeat *opens* that one's folder, and is then also
-    shown the entries of the subfolders. Nothing deeper is ever shown.
+    shown the entries of the subfolders, and of the folders on the way from there to links' targets.
+    `real_folders` and `real_traps` are as in a `ProjectListing`.
     """
 
     rows: list[Listed] = field(default_factory=list)
     openers: dict[str, str] = field(default_factory=dict)
+    real_folders: set[str] = field(default_factory=set)
+    real_traps: set[str] = field(default_factory=set)
     overflows: str = ""
 
 
@@ -55,8 +58,9 @@ def common_folder(path: Path) -> Path:
 def levels_of(paths: Iterable[str]) -> set[int]:
     """Return how far above the project the folders lie that a jail must mount to show some real paths."""
     tops = [f"{one}/" for one in (Path.cwd(), *Path.cwd().parents) if one not in SHARED_FOLDERS]
-    levels = (next((n for n, top in enumerate(tops) if f"{path}/".startswith(top)), 0) for path in paths)
-    return set(levels) - {0}
+    # A jail keeps any other path beside the project if it can, where no search of that finds it.
+    levels = (next((n for n, top in enumerate(tops) if f"{path}/".startswith(top)), 1) for path in paths)
+    return {level for level in levels if 0 < level < len(tops)}
 
 
 def build_fence(
@@ -65,12 +69,13 @@ def build_fence(
     """List those `folders` that the `listing` lacks, but neither the `products` nor the paths `without`."""
     fence = Fence()
     accepted = set(map(os.path.realpath, without))
-    seen = set(listing.real_folders)
     pending = deque(sorted(folders))
     while pending:
-        if (folder := pending.popleft()) in seen:
+        folder = pending.popleft()
+        if folder in listing.real_folders or folder in fence.real_folders:
             continue
-        seen.add(folder)
+        # An unreadable one counts too, since a link may lead through it.
+        fence.real_folders.add(folder)
         room = max(ENTRIES_MAX - len(listing.rows) - len(fence.rows), 0)
         entries = [] if folder in accepted else entries_of(folder, room + 1)
         if entries is None:
@@ -81,10 +86,13 @@ def build_fence(
         is_open = folder in opened and folder in folders
         shown = [one for one in entries if one.path not in products and not is_skipped(one)]
         subfolders = [one.path for one in shown if one.is_dir(follow_symlinks=False)]
-        # A link's target makes its folders exist, so no trap can stand for these.
-        pending += [one for one in subfolders if is_open or one in accepted or one in listing.target_ways]
+        fence.real_traps.update(subfolders)
         if folder in folders and not is_open:
             fence.openers |= dict.fromkeys([*subfolders, folder], folder)
+        else:
+            # A job may examine any of the project's links, so none may lead into a trap that stays.
+            pending += [one for one in subfolders if is_open or one in listing.target_ways]
+        pending += accepted.intersection(subfolders)
         with suppress(OSError):
             fence.rows.append(row_of(folder, Path(folder).stat()))
         for entry in (one for one in shown if one.path not in accepted):

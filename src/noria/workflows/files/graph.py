@@ -113,7 +113,8 @@ class WorkflowFiles:
         ends = ("/".join(parts[index:]) for index in range(len(parts)))
         spellings = {start for end in ends for start in starts_of(end)}
         # A listing has a file under only one of the links that lead to it.
-        spellings |= starts_of(os.path.realpath(name))
+        real = Path(name).resolve()
+        spellings.update(f"{real.parent}/{start}" for start in starts_of(real.name) if start)
         is_named = not (spellings.isdisjoint(words) and spellings.isdisjoint(self._configured))
         # A rule may be local because its files must stay here.
         is_named &= self._of_local_rules.isdisjoint(steps)

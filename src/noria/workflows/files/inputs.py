@@ -68,6 +68,8 @@ class NamedPaths:
         The folders that a path enters, and leaves again with ``..``.
     above
         The folders that hold the project.
+    searched
+        The outside folders in which its Python looks for modules.
     words
         All that may be a name in the code, whether or not it exists.
     """
@@ -79,6 +81,7 @@ class NamedPaths:
     outside: set[str] = field(default_factory=set)
     passed: set[str] = field(default_factory=set)
     above: set[str] = field(default_factory=set)
+    searched: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
 
     def add_code(self, name: str) -> None:

@@ -37,8 +37,8 @@ class ProjectListing:
 
     Attributes
     ----------
-    real_folders
-        The real paths of the folders whose entries it has.
+    real_folders, real_traps
+        The real paths of the folders whose entries it has, and of those that have traps.
     target_ways
         All folders above the targets of the outside links.
     overflows
@@ -49,6 +49,7 @@ class ProjectListing:
     links: dict[str, str] = field(default_factory=dict)
     outside_links: dict[str, OutsideLink] = field(default_factory=dict)
     real_folders: set[str] = field(default_factory=set)
+    real_traps: set[str] = field(default_factory=set)
     target_ways: set[str] = field(default_factory=set)
     overflows: str = ""
 
@@ -57,6 +58,16 @@ class ProjectListing:
         target = os.path.realpath(name)
         self.outside_links[name] = os.readlink(name), target  # noqa: PTH115 - it keeps the spelling
         self.target_ways.update(steps_of(target)[:-1])
+
+    def drop_trapped_targets(self, traps: Set[str], folders: Set[str]) -> None:
+        """Leave out what lies behind the links that lead into a trap, since its folder would replace that.
+
+        A fence has these further `traps` and listed `folders`.
+        """
+        closed = self.real_traps.union(traps) - self.real_folders - folders
+        ways = {name: steps_of(target)[:-1] for name, (_, target) in self.outside_links.items()}
+        if links := {name for name, way in ways.items() if not closed.isdisjoint(way)}:
+            self.rows = [row for row in self.rows if links.isdisjoint(steps_of(row[0]))]
 
     def resolved(self, name: str) -> str:
         """Return a path without the `links` on its way."""
@@ -112,7 +123,6 @@ class _ProjectWalk:
         self._without = without
         self._listing = ProjectListing()
         self._pending: deque[PendingFolder] = deque()
-        self._trapped: list[PendingFolder] = []
 
     def list_from(self, starts: list[PendingFolder]) -> ProjectListing:
         listing = self._listing
@@ -122,33 +132,26 @@ class _ProjectWalk:
                 listing.add_outside_link(name)
         for folder in starts:
             self._list(folder)
-        while (self._pending or self._release_targets()) and not listing.overflows:
+        while self._pending and not listing.overflows:
             folder = self._pending.popleft()
             # A link may lead back. The jail leaves out a trap whose folder exists.
             if folder.is_outside and folder.real in listing.real_folders:
-                self._add_trap(folder.name)
+                self._add_trap(folder)
             else:
                 self._list(folder)
-        for folder in self._trapped:
-            self._add_trap(folder.name)
         return listing
 
-    def _release_targets(self) -> bool:
-        """List the trapped folders above a link's target, which a jail must create. Return whether any."""
-        ways = self._listing.target_ways
-        self._pending += [folder for folder in self._trapped if folder.real in ways]
-        self._trapped = [folder for folder in self._trapped if folder.real not in ways]
-        return bool(self._pending)
-
-    def _add_trap(self, name: str) -> None:
-        self._listing.rows.append((name, CLOSED if name in self._listing.outside_links else UNLISTED, 0, 0))
+    def _add_trap(self, folder: PendingFolder) -> None:
+        kind = CLOSED if folder.name in self._listing.outside_links else UNLISTED
+        self._listing.rows.append((folder.name, kind, 0, 0))
+        self._listing.real_traps.add(folder.real)
 
     def _list(self, folder: PendingFolder) -> None:
         listing = self._listing
-        room = max(ENTRIES_MAX - len(listing.rows) - len(listing.links) - len(self._trapped), 0)
+        room = max(ENTRIES_MAX - len(listing.rows) - len(listing.links), 0)
         entries = [] if folder.name in self._without else entries_of(folder.name, room + 1)
         if entries is None:
-            self._add_trap(folder.name)
+            self._add_trap(folder)
             return
         if len(entries) > room:
             listing.overflows = listing.overflows or folder.name
@@ -177,7 +180,7 @@ class _ProjectWalk:
         is_far = is_shallow or entry.name.startswith(".") or (link is not None and not is_first)
         folder = PendingFolder(name, real, status, is_far, parent.is_outside or link is not None)
         if is_shallow and not is_first and name not in self._without:
-            self._trapped.append(folder)
+            self._add_trap(folder)
         else:
             self._pending.append(folder)
 

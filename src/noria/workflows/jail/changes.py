@@ -40,9 +40,10 @@ def statuses(tops: Iterable[str], skipped: tuple[str, ...] = ()) -> dict[str, os
 
 def versions(mount: str) -> Versions:
     """Return the versions of all that lies in the folder to which the link `mount` leads."""
+    top = os.readlink(mount)
     return {
         os.path.relpath(path): (FOLDER, 0) if stat.S_ISDIR(one.st_mode) else (one.st_size, one.st_mtime_ns)
-        for path, one in statuses([os.readlink(mount), *moved_folders()], OWN_FOLDERS).items()
+        for path, one in statuses([top, *moved_folders(top)], OWN_FOLDERS).items()
     }
 
 

@@ -70,8 +70,8 @@ MOVED: Final = (
     "the rule local. If that text does not matter, declare the file as a log, or pass --noria-any-paths"
 )
 SEARCHED: Final = (
-    "it searches the whole working folder, where its machine also keeps outside files: search only the "
-    "folders that it needs, or make the rule local. If further finds do not matter, pass --noria-any-paths"
+    "it searches a folder in which its machine also keeps outside files: search only the folders that it "
+    "needs, or make the rule local. If further finds do not matter, pass --noria-any-paths"
 )
 HIDDEN: Final = re.compile(r"(\A|/)\.(?!\./|noria-up-)")
 READS_LINKS: Final = re.compile(r"(?i)\breadlink\b(?! +-[fem])")
@@ -192,7 +192,7 @@ def _lay_stand_ins(
     settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
     growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
     stand_ins.lay(placed + at_home + settings, growing)
-    for folder in moved_folders() if order["checks_paths"] else ():
+    for folder in moved_folders(os.readlink(order["mount"])) if order["checks_paths"] else ():
         stand_ins.fence(folder)
     scratch.watch()
     # Of two rows with one place, the first has made the stand-in.
@@ -237,7 +237,7 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
         OWN_BUILD: own,
         BEYOND: [name for name in missed["files"] if name in fenced],
         USED: missed["files"],
-        SEARCHED: [name for name in missed["folders"] if name.startswith(OUTSIDE)],
+        SEARCHED: [name for name in missed["folders"] if os.path.basename(name).startswith(OUTSIDE)],
         ENTERED: missed["folders"],
         LACKED: missed["programs"],
     }
@@ -260,7 +260,7 @@ def some(names: list[str]) -> str:
 
 def _check_paths(order: JobOrder, written: list[str]) -> None:
     """Fail if a written file shows a path that is the jail's alone. Logs differ between runs in any case."""
-    if order["checks_paths"] and moved_folders():
+    if order["checks_paths"] and moved_folders(os.readlink(order["mount"])):
         logs = {name for layer in order["layers"] for step in layer for name in step["logs"]}
         files = (name for name in written if os.path.isfile(name) and not os.path.islink(name))
         if shown := with_false_paths(name for name in files if name not in logs):

@@ -1,7 +1,7 @@
 """Gives a jail the project's symbolic links, and those outside it.
 
 Each outside path has one place, so that all ways to it meet. That is its own path if the call's mount holds
-it. Any other is *moved* below the working folder, and a job fails if it shows the difference.
+it. Any other is *moved* to a folder at the top of the mount, and a job fails if it shows the difference.
 """
 
 from __future__ import annotations
@@ -11,12 +11,13 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 from noria.workflows.jail.orders import FOLDER, Listed, OutsideLink
 
 OUTSIDE: Final = ".noria-up-"
-"""Begins the name of a folder with moved paths. It stands for the folder so many levels above."""
+"""Begins the name of a folder with moved paths. It stands for the folder so many levels above its own."""
 LEVEL: Final = re.compile(r"/\.noria-up-(\d+)(?=/|\Z)")
 HOPS_MAX: Final = 40
 """Linux follows no more links on one way."""
@@ -35,8 +36,9 @@ class ProjectLinks:
         self._links = links
         self._outside_links = outside_links
         self._top = top
-        # An outer link sorts before those that lie behind it.
-        self._targets = {name: self._place_of(link[1]) for name, link in sorted(outside_links.items())}
+        self._lifted: dict[str, str] = {}
+        """The worker's place for each folder with moved paths, and its place at the top."""
+        self._targets: dict[str, str] = {}
         self._places: dict[str, str] = {}
         """Where each outside link lies."""
         self._moves: dict[str, list[tuple[str, str]]] = {}
@@ -54,9 +56,9 @@ class ProjectLinks:
 
     def lay(self) -> None:
         """Create the links. What has arrived under one's name goes to its target."""
-        # Only the worker needs these, and a search that follows links would leave the project by them.
-        for level in filter(os.path.islink, _levels()):
-            os.unlink(level)
+        self._lift_moved_folders()
+        # An outer link sorts before those that lie behind it.
+        self._targets = {name: self._place_of(link[1]) for name, link in sorted(self._outside_links.items())}
         for name, text in self._links.items():
             place = self._place_of_link(name)
             os.makedirs(os.path.dirname(place), exist_ok=True)
@@ -89,13 +91,13 @@ class ProjectLinks:
             if not name.startswith(("../", OUTSIDE)):
                 return name
             path = os.path.abspath(name)
-            return _renamed(path, own) or _renamed(path, others) or name
+            return _renamed(path, own) or _renamed(path, others) or os.path.relpath(users_path(path))
 
         return spelled
 
     def undo(self, products: list[str], new_links: Iterable[str]) -> None:
         """Put the sent files and the `products` where the worker expects them, so that these return."""
-        if not self._links and not self._targets:
+        if not (self._links or self._targets or self._lifted):
             return
         reals = {name: _real(name) for name in products if os.path.lexists(name)}
         targets = {link: os.path.realpath(link) for link in new_links}
@@ -113,18 +115,35 @@ class ProjectLinks:
         for name, real in reals.items():
             if (place := _after(real, moved)) != _real(name):
                 _move(place, _real(name), moved)
+        for usual, lifted in self._lifted.items():
+            Path(usual).unlink(missing_ok=True)
+            _move(lifted, usual, moved)
         for link, target in targets.items():
             os.unlink(link)
             os.symlink(_after(target, moved), link)
 
+    def _lift_moved_folders(self) -> None:
+        """Take the worker's folders with moved paths out of the project, where a search would find them."""
+        height = os.getcwd().removeprefix(self._top).count("/")
+        for level, folder in enumerate(_levels(os.getcwd()), 1):
+            # Only the worker needs such a link, and a search that follows links would leave the project.
+            if os.path.islink(folder):
+                os.unlink(folder)
+            elif height and os.path.isdir(folder):
+                lifted = f"{self._top}/{OUTSIDE}{level - height}"
+                os.rename(folder, lifted)
+                self._lifted[folder] = lifted
+                # The jail's own links lead through this one.
+                os.symlink(lifted, folder)
+
     def _place_of(self, path: str) -> str:
-        """Return the place of an absolute path of the user's. The worker gives a sent file the same."""
+        """Return the place of an absolute path of the user's."""
         real = os.path.realpath(path)
         if f"{real}/".startswith(f"{self._top}/"):
             return real
-        parts = os.path.relpath(path).split("/")
+        parts = os.path.relpath(path, self._top).split("/")
         level = parts.count("..")
-        return os.path.realpath("/".join([f"{OUTSIDE}{level}", *parts[level:]]))
+        return os.path.realpath("/".join([self._top, f"{OUTSIDE}{level}", *parts[level:]]))
 
     def _place_of_link(self, name: str) -> str:
         parent, last = os.path.split(os.path.abspath(name))
@@ -135,7 +154,6 @@ class ProjectLinks:
         # The listing may have one link under two names.
         if os.path.islink(place):
             return
-        os.makedirs(os.path.dirname(target), exist_ok=True)
         if os.path.lexists(place):
             self._moves[name] = _merge(place, target)
         os.makedirs(os.path.dirname(place), exist_ok=True)
@@ -143,9 +161,9 @@ class ProjectLinks:
         self._places[name] = place
 
 
-def moved_folders() -> list[str]:
-    """Return the folders in the working folder that hold moved paths."""
-    return [folder for folder in _levels() if os.path.isdir(folder) and not os.path.islink(folder)]
+def moved_folders(top: str) -> list[str]:
+    """Return the folders that hold moved paths, in a jail whose mount is the folder `top`."""
+    return list(filter(os.path.isdir, _levels(top)))
 
 
 def users_text(link: str) -> str:
@@ -164,9 +182,9 @@ def users_path(place: str) -> str:
     return os.path.normpath(LEVEL.sub(lambda found: "/.." * int(found[1]), place))
 
 
-def _levels() -> list[str]:
+def _levels(folder: str) -> list[str]:
     # The worker hides these names from Python's listings.
-    return [f"{OUTSIDE}{level}" for level in range(1, os.getcwd().count("/") + 1)]
+    return [f"{folder}/{OUTSIDE}{level}" for level in range(1, folder.count("/") + 1)]
 
 
 def _real(name: str) -> str:

@@ -51,6 +51,7 @@ def add_outside_modules(named: NamedPaths, code: Collection[Path], names: Collec
     It reaches the files in `code`, and imports the top-level `names`.
     """
     for folder in (one for one in added_folders() if not one.is_relative_to(Path.cwd())):
+        named.searched.add(str(folder))
         imported = {normal_name(file) for file in code if file.is_relative_to(folder)}
         for name in imported:
             named.add_code(name)
