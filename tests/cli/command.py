@@ -1,30 +1,28 @@
 """Helpers that run the ``noria`` command, usually in a subprocess."""
 
-import atexit
 import json
 import os
 import re
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from noria.cli.main import _run
+from tests.fork_server import ForkServer
 
 NORIA = [sys.executable, "-m", "noria.cli.main"]
 LIMIT_SECONDS = 120
 READY = re.compile(r"Listening on (http://\S+:(\d+))")
-_SERVER_LOCK = threading.Lock()
+_SERVER = ForkServer("noria", LIMIT_SECONDS)
 
 
 def noria(
@@ -34,38 +32,11 @@ def noria(
     words = [str(argument) for argument in arguments]
     env = {**os.environ, "COLUMNS": "200", "TERM": "dumb", **(environment or {})}
     if not stdin:
-        # The server answers one request at a time, and two threads would read each other's replies.
-        with _SERVER_LOCK:
-            return _run_forked(words, env)
+        return _SERVER.run(words, env, Path.cwd())
     # Input must arrive through a pipe, which the fork server does not provide.
     return subprocess.run(
         [*NORIA, *words], input=stdin, capture_output=True, text=True, timeout=LIMIT_SECONDS, env=env
     )
-
-
-def _run_forked(words: list[str], env: dict[str, str]) -> subprocess.CompletedProcess[str]:
-    server = _fork_server()
-    assert server.stdout is not None
-    with tempfile.TemporaryDirectory() as folder:
-        out, err = Path(folder, "out"), Path(folder, "err")
-        request = [words, env, Path.cwd(), [os.devnull, out, err], LIMIT_SECONDS]
-        try:
-            print(json.dumps(request, default=str), file=server.stdin, flush=True)
-            code = int(server.stdout.readline())
-        except BaseException:
-            _fork_server.cache_clear()  # Otherwise the next command would read this one's reply.
-            raise
-        if code == -signal.SIGALRM:
-            raise subprocess.TimeoutExpired(words, LIMIT_SECONDS, out.read_text(), err.read_text())
-        return subprocess.CompletedProcess(["noria", *words], code, out.read_text(), err.read_text())
-
-
-@cache
-def _fork_server() -> subprocess.Popen[str]:
-    command = [sys.executable, "-P", str(Path(__file__).with_name("fork_server.py"))]
-    server = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    atexit.register(server.communicate, timeout=LIMIT_SECONDS)
-    return server
 
 
 def noria_here(

@@ -7,20 +7,30 @@ import sys
 from pathlib import Path
 from textwrap import dedent
 
+from tests.fork_server import ForkServer
+
 PROJECT = Path(__file__).with_name("project")
 SNAKEMAKE = [sys.executable, "-m", "snakemake", "--scheduler", "greedy"]
 IN_JAIL = ["--executor", "noria", "--noria-local", "--jobs", "2"]
 SECONDS = 280
 PATH = f"{Path(sys.executable).parent}:/usr/local/bin:/usr/bin:/bin"
 """A developer's other programs, such as another Python, would make rules fail."""
+USUAL = {**os.environ, "PATH": PATH, "LC_ALL": "C.UTF-8"}
+SERVER = ForkServer("snakemake", SECONDS, USUAL)
+READ_AT_START = ("HOME", "PYTHON", "TZ", "LC_", "LANG", "TMP", "TEMP", "OPENBLAS")
+"""A run that changes such a variable needs a new interpreter. Those runs also test the imports."""
 
 
 def snakemake(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess:
     """Return the finished process, with all that it has printed in ``stdout``."""
+    env = environment_for(folder) | variables
+    command = [*SNAKEMAKE, *words]
+    if not any(name.startswith(READ_AT_START) for name, _ in env.items() ^ USUAL.items()):
+        return SERVER.run(command[command.index("snakemake") + 1 :], env, folder, is_merged=True)
     return subprocess.run(
-        [*SNAKEMAKE, *words],
+        command,
         cwd=folder,
-        env=environment_for(folder) | variables,
+        env=env,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

@@ -1,5 +1,6 @@
 """``noria run script.py --map``: one call per line, with no lost or repeated results after a kill."""
 
+import gc
 import json
 import signal
 import subprocess
@@ -328,6 +329,8 @@ def test_mistakes_on_the_command_line_are_reported(
     ],
 )
 def test_malformed_lines_have_a_reason(data: bytes, words: str) -> None:
+    # The finalizer of an earlier test's object would fail if it ran at the limit of recursion.
+    gc.collect()
     with pytest.raises(MalformedLine, match=words):
         parse_arguments(data)
 
