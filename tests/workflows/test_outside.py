@@ -22,6 +22,7 @@ OUTSIDE = """
         output: directory("../results/store"), "../results/link"
         shell:
             "mkdir {output[0]}; echo 1 > {output[0]}/.zarray; ln -s {input} {output[1]};"
+            "echo 2 > {output[0]}/0; ln -s 0 {output[0]}/latest;"
             "f={input}; cat ${{f%.csv}}.meta > $(dirname {output[0]})/notes.txt"
     rule fails:
         output: "../results/fails"

@@ -209,14 +209,11 @@ class FileChooser:
         return listing
 
     def _fence(self, named: NamedPaths, sent: set[str], products: set[str], listing: ProjectListing) -> Fence:
-        """Return the fence around a job's outside paths, and around the targets of the links near it."""
+        """Return the fence around a job's outside paths, and around the targets of the links that it gets."""
         paths = sent | products | self._shared
         ways = {step for name in paths for step in steps_of(name)}
-        whole = paths | named.listed
-        links = listing.outside_links.items()
-        targets = {
-            Path(to) for name, (_, to) in links if name in ways or not whole.isdisjoint(steps_of(name))
-        }
+        near = (name for name in listing.outside_links if name in ways or paths.intersection(steps_of(name)))
+        targets = {Path(listing.outside_links[name][1]) for name in near}
         parents = {Path(name).parent for name in paths if not is_inside(name)}
         holders = {one.resolve() for one in parents.union(map(Path, named.above))}
         holders.update(one.parent for one in targets if not one.is_dir())
@@ -242,7 +239,8 @@ class FileChooser:
 
     def _entry(self, name: str) -> str:
         """Return a path's entry in ``files=``. Only what a rule makes or names takes hidden files."""
-        is_whole = (is_inside(name) and is_hidden(name)) or self.files.is_made_folder(name)
+        is_own = is_inside(name) or self.files.is_made(name)
+        is_whole = (is_own and is_hidden(name)) or self.files.is_made_folder(name)
         # A miner may have made a link, and must not gain its target's hidden files by that.
         is_whole &= not (self.files.is_made(name) and Path(name).is_symlink())
         # The dot keeps a name such as ``~a`` or ``hf://a`` literal.
