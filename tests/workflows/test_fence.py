@@ -3,11 +3,13 @@
 import shutil
 import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from noria.workflows.files import fence
 from noria.workflows.files.listing import list_project
+from noria.workflows.files.misses import REPEATS_MAX, MissedPaths
 from noria.workflows.jail import stand_ins
 from noria.workflows.jail.orders import FOLDER
 from tests.native.jails import require_jail
@@ -125,3 +127,13 @@ def test_a_fence_shows_two_levels_at_most_and_nothing_of_a_wide_folder(tmp_path,
     assert shown.keys() == {".", "project", "other", "other/a", "other/deep", "closed"}
     assert shown["closed"] == FOLDER
     assert not built.openers
+
+
+def test_a_miner_cannot_open_folders_at_the_users_cost_for_ever():
+    misses = MissedPaths()
+    job = SimpleNamespace(jobid=1, name="rule")
+    openers = {f"/disk/{number}": f"/disk/{number}" for number in range(50)}
+    lies = ({"files": [], "folders": [name], "programs": []} for name in ["/other", *openers])
+    assert sum(misses.learn(job, lie, [], [], bool, openers) for lie in lies) == REPEATS_MAX
+    assert len(misses.opened) == REPEATS_MAX
+    assert not misses.of(job)

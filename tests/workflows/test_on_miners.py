@@ -26,6 +26,10 @@ SNAKEFILE = """
         threads: 16
         resources: mem_mb=10**8, runtime="30d"
         shell: "test {threads} = 1; (tr a-z A-Z < {input}; ls data | wc -l) > {output}"
+    rule linked:
+        input: "link"
+        output: "linked.txt"
+        shell: "ls $(realpath {input})* > {output}"
     rule fails:
         output: "fails"
         log: "fails.log"
@@ -54,10 +58,15 @@ def laptop(computer: Computers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 @pytest.mark.long
 def test_rules_run_on_a_miner_and_a_failed_ones_log_returns(laptop: Laptop):
-    done = snakemake(Path.cwd(), "joined", "fails", "--keep-going", *ON_MINERS, **laptop.computer.environment)
+    far = Path.cwd().parent / "disk"
+    project_with(far, "", {"../reference": "1", "../reference.index": "1"})
+    Path("link").symlink_to(far / "reference")
+    words = "joined", "linked", "fails", "--keep-going"
+    done = snakemake(Path.cwd(), *words, *ON_MINERS, **laptop.computer.environment)
     assert done.returncode == 1
     assert "fails failed on Noria: its command exited with status 1" in done.stdout, done.stdout
     assert Path("joined.txt").read_text() == JOINED
+    assert Path("linked.txt").read_text() == f"{far}/reference\n{far}/reference.index\n"
     assert done.stdout.count("upper gets 1 thread instead of 16") == 1
     assert Path("fails.log").read_text() == "the reason\n"
 

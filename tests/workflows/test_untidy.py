@@ -300,7 +300,7 @@ def test_a_miner_causes_only_so_many_repeats_and_names_only_listed_paths():
     def learn(**attributes):
         error = RuntimeError()
         vars(error).update({"files": [], "folders": [], "programs": []} | attributes)
-        return paths.learn(job, missed_by(error), listing, [], lambda _: True)
+        return paths.learn(job, missed_by(error), listing, [], lambda _: True, {})
 
     lies = [
         {"files": ["/etc/passwd"]},

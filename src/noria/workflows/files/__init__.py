@@ -5,9 +5,9 @@ or change.
 
 Terms: a job *misses* a file if it reads its stand-in. A change is *lost* if it does not return.
 
-Flow: before a call, `choice` takes the files to send from `inputs` and `sources`, and `listing` names the
-rest. After it, `misses` learns what a repeat needs, `side_files` returns what it can, and `undeclared`
-remembers that and the lost changes.
+Flow: before a call, `choice` takes the files to send from `inputs` and `sources`, `listing` names the rest,
+and `fence` what lies around the outside ones. After it, `misses` learns what a repeat needs, `side_files`
+returns what it can, and `undeclared` remembers that and the lost changes.
 
 Invariants:
 

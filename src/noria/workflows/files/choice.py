@@ -88,9 +88,7 @@ class FileChooser:
         self._shared = {normal_name(name.removeprefix(WHOLE)) for name in shared}
         self._undeclared = undeclared
         self._missed = MissedPaths()
-        self._opened: frozenset[str] = frozenset()
-        """The folders of fences that jobs have looked into."""
-        self._snakefile_folder = Path(dag.workflow.basedir).resolve()
+        self._snakefile_folder = Path(str(dag.workflow.basedir)).resolve()
         self.files = WorkflowFiles(dag, undeclared)
         self.sources = ProjectSources(self._is_written, dag.workflow.start_time.timestamp(), without)
 
@@ -170,12 +168,9 @@ class FileChooser:
         """Return whether a failed job should run again, because its next call gets what it has `missed`."""
         words = chosen.words.union(chosen.expected)
         is_offered = partial(self.files.is_offered, words=words, tracked=self.sources.tracked or set())
-        openers = chosen.fence.openers
-        opened = {openers[name] for name in missed["folders"] if name in openers}
-        self._opened |= opened
-        others = [name for name in missed["folders"] if name not in openers]
-        rest = Missed(files=missed["files"], folders=others, programs=[])
-        return self._missed.learn(job, rest, chosen.listed, chosen.expected, is_offered) or bool(opened)
+        return self._missed.learn(
+            job, missed, chosen.listed, chosen.expected, is_offered, chosen.fence.openers
+        )
 
     def _missed_files(self, job: Any, named: NamedPaths) -> set[str]:
         """Return the paths to send after a job's misses, and note the folders that it must see whole."""
@@ -220,13 +215,12 @@ class FileChooser:
         # With ``--directory``, the user's project reaches up to the Snakefile.
         holders.add(common_folder(self._snakefile_folder))
         folders = folders_to_fence(holders, (one.parent for one in targets))
-        searched = {
-            one for one in map(os.path.realpath, named.searched) if folders.intersection(steps_of(one))
-        }
+        # Python would list these too, and each such listing would cost a repeat.
+        reals = map(os.path.realpath, named.searched)
+        searched = {one for one in reals if folders.intersection(steps_of(one))}
         folders |= folders_to_fence(map(Path, searched), ())
-        return build_fence(
-            folders, self._opened | searched, listing, _with_real_names(products), self._without
-        )
+        opened = self._missed.opened | searched
+        return build_fence(folders, opened, listing, _with_real_names(products), self._without)
 
     def _behind_links(self, listing: ProjectListing, names: set[str]) -> set[str]:
         """Return the paths to send for some names, so that the project's links lead to them."""

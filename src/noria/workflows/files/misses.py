@@ -6,7 +6,7 @@ The error comes from a miner, so it only chooses among the files that the user's
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -40,13 +40,20 @@ def report_of(error: BaseException) -> FailureReport:
 
 
 class MissedPaths:
-    """The paths that jobs have missed. They get these, or for a listed folder all names in it."""
+    """The paths that jobs have missed. They get these, or for a listed folder all names in it.
+
+    Attributes
+    ----------
+    opened
+        The folders of fences that jobs have looked into.
+    """
 
     def __init__(self) -> None:
         self._of_job: dict[Any, set[str]] = {}
         self._first_of_rule: dict[str, set[str]] = {}
         self._common: set[str] = set()
         self._repeats = Counter[Any]()
+        self.opened: frozenset[str] = frozenset()
 
     def of(self, job: Any) -> set[str]:
         """Return a job's paths. It also gets those of the first job of its rule, but not of all others."""
@@ -59,19 +66,26 @@ class MissedPaths:
         listed: list[Listed],
         expected: list[str],
         is_offered: Callable[[str], bool],
+        openers: Mapping[str, str],
     ) -> bool:
-        """Note what a job has missed of the `listed` or `expected` paths. Return whether to repeat it."""
+        """Note which `listed` or `expected` paths, or `openers` of its fence, a job has missed.
+
+        Return whether to repeat it.
+        """
         sizes = {name: size for name, size, _, _ in listed}
         files = set(missed["files"])
         folders = set(missed["folders"])
         if not (files or folders) or self._repeats[job.jobid] >= REPEATS_MAX:
             return False
+        opened = {openers[name] for name in folders if name in openers}
+        folders.difference_update(openers)
         if not all(sizes.get(name) in (FOLDER, *TRAPS) for name in folders):
             return False
         is_known = all(sizes.get(name, 0) > 0 or name in expected for name in files)
         if not is_known or not all(map(is_offered, files)):
             return False
         self._repeats[job.jobid] += 1
+        self.opened |= opened
         own = self._of_job.setdefault(job.jobid, set())
         own |= files | folders | set(_neighbours(files, sizes, is_offered))
         self._first_of_rule.setdefault(job.name, own)
