@@ -122,7 +122,9 @@ class FileChooser:
             )
         listing.drop_trapped_targets(fence.real_traps, fence.real_folders)
         declared = self._behind_links(listing, inputs)
-        if edited := self._undeclared.outdated(_with_real_names(inputs | declared | self._shared)):
+        input_names = _with_real_names(inputs)
+        other_names = _with_real_names((declared | self._shared) - inputs)
+        if edited := self._undeclared.outdated(input_names | other_names):
             raise RuleRefused(
                 f"an earlier job has changed its input {edited[0]!r} without declaring that, so this machine "
                 "has the old version: let that rule write a copy, or `touch` the file to accept it as it is"
@@ -141,7 +143,7 @@ class FileChooser:
         hidden = {*(str(one.folder) for one in carried), *filter(is_hidden, editable | self._shared)}
         names = sorted((sent - moved) | hidden)
         # An index, or another file of the same name, usually lies beside a declared one.
-        stems = {os.path.splitext(name)[0] for name in _with_real_names(inputs | products)}  # noqa: PTH122
+        stems = {os.path.splitext(name)[0] for name in input_names | _with_real_names(products)}  # noqa: PTH122
         targets = (target for _, target in listing.outside_links.values())
         outside = (key_of(name) for name in sent | products if not is_inside(name))
         return ChosenFiles(
