@@ -4,6 +4,7 @@ import itertools
 import math
 import shutil
 import sqlite3
+import statistics
 import sys
 from concurrent.futures import CancelledError
 from contextlib import closing
@@ -73,7 +74,8 @@ async def test_an_order_takes_no_more_work_in_a_long_queue(group, monkeypatch):
     taken = count_lines(monkeypatch, miners_assignment.Assignment, "order")
     await group.start(1)
     await group.detach(range(64), budget=64 * LIMIT)
-    assert sum(lines for attempt, lines in chosen if attempt) < 64 * 64
+    # The number of looks at the queue depends on timing. A look runs 18 lines, a pass through it 500.
+    assert statistics.mean(lines for attempt, lines in chosen if attempt) < 32
     accepted = [lines for refusal, lines in taken if refusal is None]
     assert accepted[-1] - accepted[0] < 32
 
