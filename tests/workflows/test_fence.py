@@ -10,8 +10,8 @@ import pytest
 from noria.workflows.files import fence
 from noria.workflows.files.listing import list_project
 from noria.workflows.files.misses import REPEATS_MAX, MissedPaths
-from noria.workflows.jail import stand_ins
 from noria.workflows.jail.orders import FOLDER
+from noria.workflows.jail.watches import notes_listings
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
 
@@ -32,6 +32,7 @@ RULES = """
         "search": ([], "find $(dirname $PWD) -name b | grep -q ."),
         "follows": ("twin", "test $(stat -Lc %s $(echo raf | rev)) = 10"),
         "count": ("raw", "test $(find . -name ref.fai | wc -l) = 0"),
+        "hidden": (DISK + "/set/plain", "test $(ls -A . $(dirname $PWD) | grep -c '^[.][a-z]') = 1"),
     }
     for name, (inputs, look) in LOOKS.items():
         rule:
@@ -67,7 +68,7 @@ DISK_FILES += ["kit/bin/tool", "kit/bin/tool.conf", "kit/share", "notes/today", 
 LINKS = {"ref": "raw/ref", "twin": "raw/ref", "raw": "raw", "tool": "kit/bin/tool", "results": "results"}
 LINKS |= {"notes": "notes/today", "far": "runs/1/a/b"}
 ALIKE = ["index", "share", "same", "nested", "kinds", "returns", "above", "pattern", "count", "follows"]
-ALIKE += ["block"]
+ALIKE += ["block", "hidden"]
 
 
 def _project(parent: Path, disk: Path) -> Path:
@@ -95,9 +96,8 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
     refused = {"deep": f"it looks into '{folder}/unnamed/deep'"}
     refused["private"] = "it uses 'own/large.bin'"
     refused["reads"] = f"it reads '{disk}/kit/bin/tool.conf'"
-    if stand_ins._notes_listings(str(disk)):
-        reason = "it searches a folder in which" if is_moved else f"it looks into '{folder}/unnamed'"
-        refused["search"] = reason
+    if notes_listings(str(disk)):
+        refused["search"] = f"it looks into '{folder}/unnamed'"
     options = *IN_JAIL, "--keep-going", "--config", f"disk={disk}"
     done = snakemake(folder, *ALIKE, *refused, "writes", "rereads", *options)
     for rule in ALIKE:
@@ -110,6 +110,52 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
     assert (disk / "results/link").readlink() == Path("made")
     assert "writes has written" not in done.stdout
     assert f"an earlier job has changed its input '{disk}/notes/today'" in done.stdout, done.stdout
+
+
+LISTINGS = """
+    LOOKS = {
+        "parent": ([], "ls $(dirname $PWD)"),
+        "accepted": ([], "ls $(dirname $(dirname $PWD))"),
+        "home": ([], "cd; ls"),
+        "imports": ([], "PYTHONPATH=$(dirname $PWD) python3 -c 'import csv'"),
+        "own": (config["far"], "ls -A | grep '^[.]'"),
+        "far": (config["far"], "ls $(dirname $(dirname $(dirname $1)))"),
+    }
+    for name, (inputs, look) in LOOKS.items():
+        rule:
+            name: name
+            input: inputs
+            output: name + ".out"
+            params: look=look
+            shell: "set -- {input}; ({params.look}) > {output}"
+"""
+
+
+@pytest.mark.parametrize("is_in_tmp", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_job_that_lists_a_folder_which_it_sees_only_in_part_fails(tmp_path, request, is_in_tmp):
+    require_jail()
+    if not notes_listings(str(tmp_path)):
+        pytest.skip("this disk keeps no access times")
+    other = Path(tempfile.mkdtemp(dir="/tmp"))
+    request.addfinalizer(lambda: shutil.rmtree(other))
+    folder = project_with(tmp_path, LISTINGS)
+    far = other / "a/b/c/far"
+    if is_in_tmp:
+        # A jail can mount nothing above this project.
+        folder = shutil.copytree(folder, other, dirs_exist_ok=True)
+        far = tmp_path / "a/b/c/far"
+    far.parent.mkdir(parents=True)
+    far.touch()
+    accepted = folder.parent.parent
+    refused = {"parent": folder.parent, "home": Path.home().resolve()}
+    options = *IN_JAIL, "--keep-going", "--config", f"far={far}", "--noria-without", str(accepted)
+    caches = {f"XDG_{name}_HOME": str(tmp_path / name) for name in ("CACHE", "STATE")}
+    done = snakemake(folder, *refused, "accepted", "imports", "own", "far", *options, **caches)
+    for rule, listed in refused.items():
+        assert f"{rule} failed on Noria: it looks into '{listed}'" in done.stdout, done.stdout
+    results = {path.stem: path.read_text() for path in folder.glob("*.out")}
+    assert results.keys() == {"accepted", "imports", "own", "far"}, done.stdout
+    assert (results["own"], results["far"]) == (".snakemake\n", "b\n")
 
 
 def test_a_fence_shows_two_levels_at_most_and_nothing_of_a_wide_folder(tmp_path, monkeypatch):

@@ -21,7 +21,8 @@ PASSING = """
     rule looks:
         input: "tidied", "../home/data/a.csv"
         output: "looks"
-        shell: "(ls ~/state $TMPDIR/{config[name]}; stat -c %s ~/log; cat ~/data/*; ls -d ~/[dg]*) > {output}"
+        shell:
+            "(ls ~/state $TMPDIR/{config[name]}; stat -c %s ~/log; cat ~/data/*) > {output}; test ! -e ~/gone"
     rule reads:
         input: "left"
         output: "reads-{place}"
@@ -96,7 +97,7 @@ def test_a_later_job_sees_scratch_files_and_fails_if_it_reads_one(tmp_path):
 
     done = run("looks", "reads-tmp")
     assert (folder / "looks").exists(), done.stdout
-    seen = f"/.home/state:\na\n\n/tmp/n{name}:\na\n4\ndata\n/.home/data\n"
+    seen = f"/.home/state:\na\n\n/tmp/n{name}:\na\n4\ndata\n"
     assert (folder / "looks").read_text() == seen
     assert f"it uses '/tmp/n{name}/a', which an earlier job has left" in done.stdout
     assert "leaves leaves" in done.stdout

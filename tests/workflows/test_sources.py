@@ -146,3 +146,28 @@ def test_an_environments_pins_include_what_pip_has_added_from_an_index(tmp_path)
     record = {"url": "c.conda", "files": [f"{sites}/c-1.0.dist-info/METADATA"]}
     (tmp_path / "conda-meta/c.json").write_text(json.dumps(record))
     assert pin_file_of(tmp_path).read_text() == "@EXPLICIT\nc.conda#\n# noria-pip: a==1.0\n"
+
+
+EDITED = """
+    from noria.workflows.executor import RuleExecutor
+
+    submit = RuleExecutor._submit
+
+    def submit_and_edit(*arguments):
+        submit(*arguments)
+        Path("notes.txt").write_text("a later version")
+
+    RuleExecutor._submit = submit_and_edit
+
+    rule only:
+        output: "made"
+        shell: "echo 1 > {output}"
+"""
+
+
+def test_a_job_does_not_fail_for_an_edited_source_that_it_does_not_need(tmp_path):
+    require_jail()
+    folder = project_with(tmp_path, EDITED, {"notes.txt": "first"})
+    done = snakemake(folder, *IN_JAIL)
+    assert done.returncode == 0, done.stdout
+    assert (folder / "made").read_text() == "1\n"

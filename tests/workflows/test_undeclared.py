@@ -79,10 +79,10 @@ def test_a_search_that_passes_an_unlisted_folder_is_noticed_but_the_miners_count
     try:
         laid.lay([(".git/refs", UNLISTED, 0, 0), (".git", FOLDER, 0o755, 0)])
         assert disk_bytes([Path.cwd()])
-        if stand_ins._notes_listings("."):
+        if stand_ins.notes_listings("."):
             assert laid.entered() == []
         with monkeypatch.context() as disk:
-            disk.setattr(stand_ins, "_notes_listings", lambda _: False)
+            disk.setattr(stand_ins, "notes_listings", lambda _: False)
             assert laid.entered() == [".git"]
         subprocess.run(["find", "."], check=True, capture_output=True, timeout=60)
         assert laid.entered() == [".git"]

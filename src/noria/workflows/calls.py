@@ -13,7 +13,7 @@ from snakemake.io import is_flagged
 
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.native.client.conda.option import CondaLocks
-from noria.native.jail.folder import TOP
+from noria.native.jail.folder import DETOUR, TOP
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.choice import ChosenFiles, FileChooser
 from noria.workflows.files.inputs import named_paths, normal_name
@@ -135,10 +135,12 @@ class CallPlanner:
             layers=[[planned[one].step for one in layer] for layer in layers_of(job)],
             listing=files.listing.rows,
             fence=files.fence.rows,
+            ways=files.ways,
             links=files.listing.links,
             outside_links=files.listing.outside_links,
             growing=files.growing,
             mount=TOP,
+            detour=DETOUR,
             side_folder=side_folder,
             home=str(Path.home()),
             real_home=str(Path.home().resolve()),

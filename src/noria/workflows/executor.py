@@ -227,8 +227,12 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
     def _has_remedy(self, job: Any, call: JobCall, error: BaseException, *, lacks_module: bool) -> bool:
         """Return whether a failed job should run again, because its next call gets what this one lacked."""
         if isinstance(error, FileChanged) and error.path:
+            name = key_of(str(error.path))
+            # A repeat goes without a changed source, such as another rule's conda lock.
+            if name in call.files.sources:
+                return name not in self._planner.chooser.sources.unchanged()
             # Another job has just returned a new version of a file that this one does not declare.
-            return self._undeclared.has_changed_since(key_of(str(error.path)), call.files.turn)
+            return self._undeclared.has_changed_since(name, call.files.turn)
         missed = missed_by(error)
         # Only a shell starts the ``python`` of the activated environment, which may have the module.
         pythons = ["python"] if lacks_module and all(one.is_shell for one in members_of(job)) else []

@@ -27,6 +27,11 @@ else:
 WORK, FILES = "/job", "/noria/files"
 TOP = "/noria/top"
 """A link to the mount that is or holds the working folder."""
+DETOUR = "/dev/shm/.noria-job"
+"""A link to the working folder, through which a mirror's links to outside paths lead.
+
+Those links are fixed, so a call can move the folders of the levels only because it can replace this one.
+"""
 PLAN = "/noria/plan.json"
 """The node's `placing.FolderPlan`. It is missing until a call has files."""
 CREATED = f"{FILES}/.noria/created"
@@ -331,6 +336,8 @@ class WorkingFolder:
         for level in range(1, len(self._layout.levels)):
             with suppress(FileExistsError):
                 os.symlink("/".join([".."] * level), f".noria-up-{level}")
+        if self._is_mirror:
+            os.symlink(WORK, DETOUR)
 
     def _new_places(self, lost: list[str]) -> Iterator[str]:
         pending = [""]

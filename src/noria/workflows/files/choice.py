@@ -12,7 +12,14 @@ from typing import Any, Final
 
 from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.fence import Fence, build_fence, common_folder, folders_to_fence, levels_of
+from noria.workflows.files.fence import (
+    Fence,
+    build_fence,
+    common_folder,
+    folders_to_fence,
+    levels_of,
+    ways_to,
+)
 from noria.workflows.files.graph import WorkflowFiles
 from noria.workflows.files.inputs import (
     NamedPaths,
@@ -47,13 +54,13 @@ class ChosenFiles:
     ----------
     entries, moved
         Its view's ``files=``, and the paths that must travel as arguments, since a jail has their names.
-    sent, guessed
-        All paths that it gets, and the undeclared ones that its code names.
+    sent, guessed, sources
+        All paths that it gets, the undeclared ones that its code names, and those of `ProjectSources`.
     intermediate
         The inputs that miners have made, which it may also change or remove.
     words
         What may be the names of other files.
-    listing, fence, growing, expected
+    listing, fence, ways, growing, expected
         As in its order.
     levels
         How far above the project the folders lie that its jail should mount.
@@ -67,10 +74,12 @@ class ChosenFiles:
     moved: list[str]
     sent: set[str]
     guessed: set[str]
+    sources: set[str]
     intermediate: set[str]
     words: set[str]
     listing: ProjectListing
     fence: Fence
+    ways: dict[str, bool]
     levels: set[int]
     growing: list[str]
     expected: list[str]
@@ -138,24 +147,27 @@ class FileChooser:
         listed += rows_of(filterfalse(is_inside, sent))
         # This comes last, because a path that a miner has reported must not choose a file to send.
         growing = self._undeclared.amend(listing, products)
-        sent |= self._sources_beside(sent)
+        sources = self._sources_beside(sent)
+        sent |= sources
         moved = {name for name in sent if name.partition("/")[0] in RESERVED}
         hidden = {*(str(one.folder) for one in carried), *filter(is_hidden, editable | self._shared)}
         names = sorted((sent - moved) | hidden)
         # An index, or another file of the same name, usually lies beside a declared one.
         stems = {os.path.splitext(name)[0] for name in input_names | _with_real_names(products)}  # noqa: PTH122
-        targets = (target for _, target in listing.outside_links.values())
-        outside = (key_of(name) for name in sent | products if not is_inside(name))
+        outside = {key_of(name) for name in sent | products if not is_inside(name)}
+        outside |= fence.real_folders.union(target for _, target in listing.outside_links.values())
         return ChosenFiles(
             entries=[WHOLE + name if name in hidden else self._entry(name) for name in names],
             moved=sorted(moved),
             sent=sent | inputs | self._shared,
             guessed=guessed - editable,
+            sources=sources,
             intermediate=set(filter(self.files.is_intermediate, declared)),
             words=named.words | stems,
             listing=listing,
             fence=fence,
-            levels=levels_of(fence.real_folders.union(targets, outside)),
+            ways=ways_to(outside, listing.real_folders | fence.real_folders, self._without),
+            levels=levels_of(outside),
             growing=growing,
             expected=expected,
             listed=listed,

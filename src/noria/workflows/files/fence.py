@@ -58,9 +58,22 @@ def common_folder(path: Path) -> Path:
 def levels_of(paths: Iterable[str]) -> set[int]:
     """Return how far above the project the folders lie that a jail must mount to show some real paths."""
     tops = [f"{one}/" for one in (Path.cwd(), *Path.cwd().parents) if one not in SHARED_FOLDERS]
-    # A jail keeps any other path beside the project if it can, where no search of that finds it.
-    levels = (next((n for n, top in enumerate(tops) if f"{path}/".startswith(top)), 1) for path in paths)
+    levels = {next((n for n, top in enumerate(tops) if f"{path}/".startswith(top)), -1) for path in paths}
+    # A jail keeps any other path at the top of its mount, which a job then cannot list. So that lies higher.
+    if -1 in levels:
+        levels.add(max(0, *levels) + 1)
     return {level for level in levels if 0 < level < len(tops)}
+
+
+def ways_to(paths: Iterable[str], listed: Set[str], without: Collection[str]) -> dict[str, bool]:
+    """Return the `ways` of a job that has some real outside `paths`, and rows for the `listed` folders."""
+    project = Path.cwd()
+    holders = {project.parent, Path.home().resolve(), *(Path(path).parent for path in paths)}
+    folders = {one for holder in holders for one in (holder, *holder.parents)}
+    # Steps search /tmp for their own scratch files, so it counts only as the project's parent.
+    folders -= set(SHARED_FOLDERS) - {project.parent}
+    names = {str(one) for one in folders if not one.is_relative_to(project)}
+    return {name: name in listed for name in sorted(names.difference(map(os.path.realpath, without)))}
 
 
 def build_fence(

@@ -19,13 +19,14 @@ from typing import Final, TypeAlias
 from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_changes, statuses, versions
 from noria.workflows.jail.environment import NOT_FOUND, shared_variables
 from noria.workflows.jail.false_paths import with_false_paths
-from noria.workflows.jail.links import OUTSIDE, ProjectLinks, moved_folders, users_text
+from noria.workflows.jail.links import OUTSIDE, ProjectLinks, is_outside, moved_folders, users_text
 from noria.workflows.jail.lookups import noted_lookups, observe_imports
 from noria.workflows.jail.orders import PRIVATE, STATE, JobOrder, JobReport, Measure, Missed, RuleStep
 from noria.workflows.jail.programs import found_programs, lay_programs
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
+from noria.workflows.jail.ways import partial_folders
 
 CLOCKED: Final = "/dev/shm"
 """Links here note that they were followed, which those on a disk with ``noatime`` do not."""
@@ -113,7 +114,7 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
 
 def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpace) -> JobReport:
     products = [name for step in steps for name in step["products"]]
-    links = ProjectLinks(order["links"], order["outside_links"], os.readlink(order["mount"]))
+    links = ProjectLinks(order["links"], order["outside_links"], os.readlink(order["mount"]), order["detour"])
     new_links: list[str] = []
     try:
         for step in steps:
@@ -149,10 +150,14 @@ def _run_among_links(
     os.mkdir(PRIVATE, 0o700)
     base = shared_variables(order)
     base["PATH"] = lay_programs(order["programs"], base["PATH"], os.path.abspath(NOT_FOUND))
+    # No trap exists yet, which the search for these places could set off.
+    watched = partial_folders(order, links)
     stand_ins = StandIns(CLOCKED, STATE)
     try:
         names_of = _lay_stand_ins(order, stand_ins, links, scratch)
         observe_imports(base, lacks_user_site=order["lacks_user_site"])
+        for place, name in watched.items():
+            stand_ins.watch_listings(place, name)
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
         measures = _run_watched(order, base, stand_ins, names_of)
         removed, remoded = stand_ins.altered()
@@ -192,8 +197,6 @@ def _lay_stand_ins(
     settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
     growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
     stand_ins.lay(placed + at_home + settings, growing)
-    for folder in moved_folders(os.readlink(order["mount"])) if order["checks_paths"] else ():
-        stand_ins.fence(folder)
     scratch.watch()
     # Of two rows with one place, the first has made the stand-in.
     names: dict[str, str] = {}
@@ -222,9 +225,11 @@ def _run_watched(
 
 
 def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeError | None:
+    # Python lists each folder of its search path. The client checks what it has sought there.
+    searched = {os.path.dirname(path.removesuffix("/")) for path in noted_lookups(order["home"])}
     missed: Missed = {
         "files": names_of(stand_ins.used()),
-        "folders": names_of(stand_ins.entered()),
+        "folders": names_of(stand_ins.entered()) + sorted(stand_ins.listed() - searched),
         "programs": sorted(found_programs().union(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     folders = order["programs"]
@@ -270,7 +275,7 @@ def _check_paths(order: JobOrder, written: list[str]) -> None:
 def _hold_place(link: str) -> None:
     """Replace a link that leaves the project with something empty. Only the client can make it again."""
     real = os.path.relpath(os.path.realpath(link))
-    if not link.startswith(("/", "../")) and real.startswith(("../", OUTSIDE)) and os.path.exists(real):
+    if not link.startswith(("/", "../")) and is_outside(real) and os.path.exists(real):
         os.unlink(link)
         if os.path.isdir(real):
             os.mkdir(link)

@@ -1,20 +1,21 @@
 """Gives a jail the project's symbolic links, and those outside it.
 
 Each outside path has one place, so that all ways to it meet. That is its own path if the call's mount holds
-it. Any other is *moved* to a folder at the top of the mount, and a job fails if it shows the difference.
+it. Any other is *moved* to a folder at the top of the mount, or among Snakemake's state if that top is the
+project. A job fails if it shows the difference.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache
-from pathlib import Path
 from typing import Final
 
-from noria.workflows.jail.orders import FOLDER, Listed, OutsideLink
+from noria.workflows.jail.orders import ASIDE, FOLDER, Listed, OutsideLink
 
 OUTSIDE: Final = ".noria-up-"
 """Begins the name of a folder with moved paths. It stands for the folder so many levels above its own."""
@@ -26,18 +27,24 @@ HOPS_MAX: Final = 40
 class ProjectLinks:
     """The `links` and `outside_links` of a `JobOrder`, in a jail whose mount is the folder `top`.
 
+    The jail's own links to moved paths lead through the link `detour`.
+
     Attributes
     ----------
     respelled
         The links that lead to something sent, but not by the user's text.
     """
 
-    def __init__(self, links: dict[str, str], outside_links: dict[str, OutsideLink], top: str) -> None:
+    def __init__(
+        self, links: dict[str, str], outside_links: dict[str, OutsideLink], top: str, detour: str
+    ) -> None:
         self._links = links
         self._outside_links = outside_links
         self._top = top
+        self._detour = detour
+        self._holder = holder_of_moved(top)
         self._lifted: dict[str, str] = {}
-        """The worker's place for each folder with moved paths, and its place at the top."""
+        """The worker's place for each folder with moved paths, and its place while the steps run."""
         self._targets: dict[str, str] = {}
         self._places: dict[str, str] = {}
         """Where each outside link lies."""
@@ -48,7 +55,7 @@ class ProjectLinks:
     def placed(self, listing: list[Listed], fence: list[Listed]) -> list[Listed]:
         """Return the rows of an order with the places of their stand-ins."""
         rows = [(self._targets.get(name, name), size, mode, at) for name, size, mode, at in listing]
-        place_of = cache(self._place_of)
+        place_of = cache(self.place_of)
         for path, size, mode, at in fence:
             parent, last = os.path.split(path)
             rows.append((place_of(path) if size == FOLDER else f"{place_of(parent)}/{last}", size, mode, at))
@@ -58,7 +65,7 @@ class ProjectLinks:
         """Create the links. What has arrived under one's name goes to its target."""
         self._lift_moved_folders()
         # An outer link sorts before those that lie behind it.
-        self._targets = {name: self._place_of(link[1]) for name, link in sorted(self._outside_links.items())}
+        self._targets = {name: self.place_of(link[1]) for name, link in sorted(self._outside_links.items())}
         for name, text in self._links.items():
             place = self._place_of_link(name)
             os.makedirs(os.path.dirname(place), exist_ok=True)
@@ -88,7 +95,7 @@ class ProjectLinks:
         others = {place: name for name, place in self._targets.items() if not name.startswith(("/", "../"))}
 
         def spelled(name: str) -> str:
-            if not name.startswith(("../", OUTSIDE)):
+            if not is_outside(name):
                 return name
             path = os.path.abspath(name)
             return _renamed(path, own) or _renamed(path, others) or os.path.relpath(users_path(path))
@@ -116,38 +123,45 @@ class ProjectLinks:
             if (place := _after(real, moved)) != _real(name):
                 _move(place, _real(name), moved)
         for usual, lifted in self._lifted.items():
-            Path(usual).unlink(missing_ok=True)
             _move(lifted, usual, moved)
+        shutil.rmtree(self._detour, ignore_errors=True)
+        with suppress(FileExistsError):
+            os.symlink(os.getcwd(), self._detour)
         for link, target in targets.items():
             os.unlink(link)
             os.symlink(_after(target, moved), link)
 
-    def _lift_moved_folders(self) -> None:
-        """Take the worker's folders with moved paths out of the project, where a search would find them."""
-        height = os.getcwd().removeprefix(self._top).count("/")
-        for level, folder in enumerate(_levels(os.getcwd()), 1):
-            # Only the worker needs such a link, and a search that follows links would leave the project.
-            if os.path.islink(folder):
-                os.unlink(folder)
-            elif height and os.path.isdir(folder):
-                lifted = f"{self._top}/{OUTSIDE}{level - height}"
-                os.rename(folder, lifted)
-                self._lifted[folder] = lifted
-                # The jail's own links lead through this one.
-                os.symlink(lifted, folder)
-
-    def _place_of(self, path: str) -> str:
+    def place_of(self, path: str) -> str:
         """Return the place of an absolute path of the user's."""
         real = os.path.realpath(path)
         if f"{real}/".startswith(f"{self._top}/"):
             return real
-        parts = os.path.relpath(path, self._top).split("/")
+        return os.path.realpath(self._moved(path))
+
+    def _moved(self, path: str) -> str:
+        parts = os.path.relpath(path, self._holder).split("/")
         level = parts.count("..")
-        return os.path.realpath("/".join([self._top, f"{OUTSIDE}{level}", *parts[level:]]))
+        return "/".join([self._holder, f"{OUTSIDE}{level}", *parts[level:]])
+
+    def _lift_moved_folders(self) -> None:
+        """Take the worker's folders with moved paths out of the project, where a listing would show them."""
+        os.unlink(self._detour)
+        os.mkdir(self._detour, 0o700)
+        os.makedirs(self._holder, exist_ok=True)
+        for level, folder in enumerate(_levels(os.getcwd()), 1):
+            # The mount holds such a level, and only the worker needs the link.
+            if os.path.islink(folder):
+                os.unlink(folder)
+                continue
+            lifted = self._moved(os.path.abspath("../" * level))
+            os.symlink(lifted, f"{self._detour}/{OUTSIDE}{level}")
+            if os.path.isdir(folder):
+                os.rename(folder, lifted)
+                self._lifted[folder] = lifted
 
     def _place_of_link(self, name: str) -> str:
         parent, last = os.path.split(os.path.abspath(name))
-        return f"{self._place_of(parent)}/{last}"
+        return f"{self.place_of(parent)}/{last}"
 
     def _lay_outside_link(self, name: str, target: str) -> None:
         place = self._place_of_link(name)
@@ -161,9 +175,19 @@ class ProjectLinks:
         self._places[name] = place
 
 
+def holder_of_moved(top: str) -> str:
+    """Return the parent of the `moved_folders`."""
+    return f"{top}/{ASIDE}" if top == os.getcwd() else top
+
+
 def moved_folders(top: str) -> list[str]:
     """Return the folders that hold moved paths, in a jail whose mount is the folder `top`."""
-    return list(filter(os.path.isdir, _levels(top)))
+    return list(filter(os.path.isdir, _levels(holder_of_moved(top))))
+
+
+def is_outside(name: str) -> bool:
+    """Return whether a real, relative place stands for a path outside the project."""
+    return name.startswith(("../", OUTSIDE, f"{ASIDE}/"))
 
 
 def users_text(link: str) -> str:
@@ -183,7 +207,6 @@ def users_path(place: str) -> str:
 
 
 def _levels(folder: str) -> list[str]:
-    # The worker hides these names from Python's listings.
     return [f"{folder}/{OUTSIDE}{level}" for level in range(1, folder.count("/") + 1)]
 
 

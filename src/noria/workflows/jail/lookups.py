@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.jail.links import OUTSIDE, users_path
-from noria.workflows.jail.orders import LOOKUPS_MAX, PRIVATE, STATE
+from noria.workflows.jail.links import users_path
+from noria.workflows.jail.orders import ASIDE, LOOKUPS_MAX, PRIVATE, STATE
 from noria.workflows.jail.scratch import TEMPORARY
 
 FOLDER: Final = f"{PRIVATE}/lookups"
@@ -39,7 +39,7 @@ def _observe(own, moved, earlier, notes, unread):
 
     def is_outside(path):
         is_temporary = path.startswith(("/tmp/", "/dev/shm/")) and not path.startswith(earlier)
-        if is_temporary and os.path.isdir(path):
+        if is_temporary and path != "/tmp/" and os.path.isdir(path):
             return False
         return path.startswith(moved) or not path.startswith(own)
 
@@ -108,7 +108,7 @@ A noted path has no ending. It ends with a slash if the import has failed, so th
 def observe_imports(variables: dict[str, str], *, lacks_user_site: bool) -> None:
     """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`."""
     project = os.getcwd()
-    moved = f"{project}/{OUTSIDE}"
+    moved = f"{project}/{ASIDE}/"
     earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
     bases = [os.path.expanduser("~/.local")]
     # The jail's Python must not search a folder that the user's own ignores.

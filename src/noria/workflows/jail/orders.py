@@ -22,6 +22,8 @@ LOOKUPS_MAX = 20_000
 """A large library looks for a few hundred modules in each folder of the search path."""
 
 STATE = ".snakemake/noria"
+ASIDE = f"{STATE}/outside"
+"""Holds the moved paths if a jail has mounted nothing above the project."""
 PRIVATE = "/dev/shm/.noria"
 """Holds what Noria puts on a job's search paths. The worker removes it after each call."""
 R_LIBRARY = "lib/R/library"
@@ -121,12 +123,15 @@ class JobOrder(TypedDict):
         The project's paths. Each that the jail lacks gets a stand-in.
     fence
         The real paths beside the way to the job's outside paths. These get stand-ins too.
+    ways
+        The real folders above the project and the outside paths, and whether the rows have all their entries.
     links, outside_links
         The texts of the links that stay in the project or lead nowhere, and all other links.
     growing
         The undeclared files of earlier jobs. A job may append to these without their content.
-    mount
-        A link to the highest folder above the project in which a job can write.
+    mount, detour
+        A link to the highest folder above the project in which a job can write, and the one through which the
+        jail reaches the moved paths.
     side_folder
         The folder in which the job's undeclared files return.
     home, real_home
@@ -155,10 +160,12 @@ class JobOrder(TypedDict):
     layers: list[list[RuleStep]]
     listing: list[Listed]
     fence: list[Listed]
+    ways: dict[str, bool]
     links: dict[str, str]
     outside_links: dict[str, OutsideLink]
     growing: list[str]
     mount: str
+    detour: str
     side_folder: str
     home: str
     real_home: str

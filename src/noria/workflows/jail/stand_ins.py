@@ -1,4 +1,4 @@
-"""Lays stand-ins in a jail, and tells which of them were used. See ``inotify(7)``.
+"""Lays stand-ins in a jail, and tells which of them were used.
 
 A stand-in is a sparse file. Listings, patterns and tests of existence or size thus give the same answers as
 on the user's machine, in any language.
@@ -6,69 +6,31 @@ on the user's machine, in any language.
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import shutil
 import stat
-import struct
 import tempfile
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
 from noria.workflows.jail.orders import FENCED, FOLDER, TRAPS, UNLISTED, Listed
+from noria.workflows.jail.watches import (
+    ACCESS,
+    DELETE_SELF,
+    FILE_EVENTS,
+    MODIFY,
+    READ_EVENTS,
+    Watches,
+    forget_listings,
+    is_scaffold,
+    notes_listings,
+)
 
-ACCESS: Final = 0x1
-MODIFY: Final = 0x2
-CLOSE_WRITE: Final = 0x8
-CLOSE_READ: Final = 0x10
-"""Reads through ``mmap`` cause no event but the closing."""
-DELETE_SELF: Final = 0x400
-MOVE_SELF: Final = 0x800
-ONESHOT: Final = 0x80000000
-READ_EVENTS: Final = ACCESS | CLOSE_READ | DELETE_SELF | MOVE_SELF | ONESHOT
-FILE_EVENTS: Final = READ_EVENTS | MODIFY | CLOSE_WRITE
-"""Only a file's first event matters: a program that replaces a file may then read it."""
-EVENT: Final = "iIII"
-"""The events of files have no names. A queue that has overflowed ends with a negative number."""
 HEAD_BYTES: Final = 64
 MARK: Final = b"noria stand-in\xfe\xff"
 """Ends each stand-in, and so outlasts a write that does not replace the content."""
-
-
-class Watches:
-    """Notes the first event of each watched path."""
-
-    def __init__(self) -> None:
-        self._library = ctypes.CDLL(None, use_errno=True)
-        # A user has only 128 such descriptors, so it is opened when it is needed.
-        self._descriptor: int | None = None
-        self._names: dict[int, str] = {}
-        self._first: dict[str, int] = {}
-
-    def add(self, name: str, events: int) -> None:
-        """Watch a path."""
-        if self._descriptor is None:
-            self._descriptor = _checked(self._library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
-        number = self._library.inotify_add_watch(self._descriptor, os.fsencode(name), ctypes.c_uint32(events))
-        self._names[_checked(number)] = name
-
-    def first_events(self) -> dict[str, int]:
-        """Return the first event of each path that has had one."""
-        with suppress(BlockingIOError):
-            while self._descriptor is not None:
-                for number, mask, _, _ in struct.iter_unpack(EVENT, os.read(self._descriptor, 1 << 16)):
-                    if number < 0:
-                        raise RuntimeError("it has used more undeclared files than its machine can note")
-                    if mask & FILE_EVENTS:
-                        self._first.setdefault(self._names[number], mask)
-        return self._first
-
-    def close(self) -> None:
-        """Stop watching."""
-        if self._descriptor is not None:
-            os.close(self._descriptor)
 
 
 class StandIns:
@@ -90,7 +52,9 @@ class StandIns:
         self._traps: dict[str, str] = {}
         self._holders: set[str] = set()
         self._fenced: set[str] = set()
-        """The folders with traps of the listing, and the others whose listing counts."""
+        """The folders with traps of the listing, and those with traps of the fence."""
+        self._partial: dict[str, str] = {}
+        """The names of the folders of `watch_listings`."""
         # The search for scratch files would follow the traps in a visible folder.
         self._trap_folder = tempfile.mkdtemp(prefix=".", dir=clocked)
         self._aside = aside or self._trap_folder
@@ -125,23 +89,37 @@ class StandIns:
         self._holders.discard("")
         # A search takes a trap for a link, and passes it by. But it must first list the trap's folder.
         for folder in self._holders | self._fenced:
-            _forget_listings(folder)
+            forget_listings(folder)
         for trap in self._traps.values():
             os.utime(trap, ns=(0, 0), follow_symlinks=False)
         self._growing = [name for name in growing if name in self._files]
         for name in self._growing:
             self._reads.add(name, READ_EVENTS)
 
-    def fence(self, folder: str) -> None:
-        """Count a folder as `entered` once a step lists it."""
-        self._fenced.add(folder)
-        _forget_listings(folder)
+    def watch_listings(self, folder: str, name: str) -> None:
+        """Count a folder, if it exists, as `listed` under this name once a step reads its entries."""
+        if os.path.islink(folder) or not os.path.isdir(folder):
+            return
+        self._partial[folder] = name
+        if is_scaffold(folder):
+            self._watches.add(folder, ACCESS)
+        else:
+            forget_listings(folder)
+
+    def listed(self) -> set[str]:
+        """Return the names of the watched folders that a step has listed, as far as the disk tells."""
+        events = self._watches.first_events()
+        listed = self._partial.keys() & events.keys()
+        if notes_listings(self._aside):
+            on_disk = (one for one in self._partial if os.path.isdir(one) and not is_scaffold(one))
+            listed.update(folder for folder in on_disk if os.stat(folder).st_atime_ns)
+        return {self._partial[folder] for folder in listed}
 
     def entered(self) -> list[str]:
         """Return the folders whose missing entries may have mattered, or of which this disk cannot tell."""
         followed = {name for name, trap in self._traps.items() if os.lstat(trap).st_atime_ns}
         listed = set(filter(os.path.isdir, self._holders))
-        if _notes_listings(self._aside):
+        if notes_listings(self._aside):
             watched = listed.union(filter(os.path.isdir, self._fenced))
             listed = {folder for folder in watched if os.stat(folder).st_atime_ns}
         return sorted(followed | listed)
@@ -257,29 +235,6 @@ class StandIns:
         if event & MODIFY:
             return now.st_ino != laid.st_ino or _has_remains(name, laid.st_size)
         return bool(event) or now.st_nlink > 1
-
-
-def _checked(result: int) -> int:
-    if result < 0:
-        reason = os.strerror(ctypes.get_errno())
-        raise RuntimeError(
-            f"its machine cannot watch for undeclared inputs ({reason}): ask the owner to raise "
-            "fs.inotify.max_user_watches and fs.inotify.max_user_instances, or name large folders "
-            "that rules do not search in --noria-without"
-        )
-    return result
-
-
-def _forget_listings(folder: str) -> None:
-    """Clear a folder's access time. Inotify cannot serve, since the miner's count of the disk opens all."""
-    os.utime(folder, ns=(0, os.stat(folder).st_mtime_ns))
-
-
-def _notes_listings(folder: str) -> bool:
-    """Return whether a folder's disk sets access times, which one with ``noatime`` does not."""
-    os.utime(folder, ns=(0, 0))
-    os.listdir(folder)
-    return bool(os.stat(folder).st_atime_ns)
 
 
 def _is_unchanged(name: str, laid: os.stat_result) -> bool:

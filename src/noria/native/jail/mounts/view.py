@@ -19,7 +19,7 @@ from typing import Final
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.calls import Call, is_plain_path
 from noria.native.gpus.devices import Gpu, jail_options
-from noria.native.jail.folder import LEVEL, WORK
+from noria.native.jail.folder import DETOUR, LEVEL, WORK
 from noria.native.jail.mounts.libraries import VARIABLE, library_folders, needed_libraries
 from noria.native.jail.worker import HOME, OWN
 
@@ -344,7 +344,8 @@ class View:
             name, _, below = line.rpartition("\t")
             target = f"{WORK}/{below}".removesuffix("/")
             if self.is_free(name, gpus) and _is_apart(name, (top, *links)) and is_plain_path(target):
-                links[Path(name)] = Path(target)
+                is_movable = str(top) != WORK and LEVEL.match(below)
+                links[Path(name)] = Path(DETOUR if is_movable else WORK, below)
         return links
 
     def is_free(self, name: str, gpus: Sequence[Gpu]) -> bool:
