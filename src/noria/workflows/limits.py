@@ -45,7 +45,10 @@ REPEATS_MAX: Final = 6
 CORE_SECONDS_MAX: Final = NATIVE_FUEL_MAX // FUEL_PER_CORE_SECOND
 UNKNOWN_SIZE: Final = MachineSize(CORES_MAX, 2**53)
 """Without any offer nothing is lowered, and the call itself waits or says why no miner takes it."""
-FEWER_THREADS: Final = "{rule} gets {threads} instead of {wanted}, since no machine that suits it has more"
+FEWER_THREADS: Final = (
+    "{rule} gets {threads} instead of {wanted}, since no machine that suits it has more. Results that depend "
+    "on the number of threads, such as parallel random numbers, will differ"
+)
 LESS_MEMORY: Final = (
     "{rule} states {wanted:,} MB of memory, but gets the {size:,} MB of the largest machine. Its command "
     "still sees the stated mem_mb"
