@@ -26,7 +26,7 @@ from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.search_path import add_outside_modules, modules_in
+from noria.workflows.software.search_path import add_outside_modules, add_path_modules
 from noria.workflows.software.session import UserSession
 from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import output_name, plan_step
@@ -126,7 +126,7 @@ class CallPlanner:
         is_python = any(each.is_python for each in planned.values())
         # As in Snakemake, a rule's own environment hides PYTHONPATH from commands.
         if is_python or not stated:
-            named.add_modules(modules_in(self._session.python_path, session.imports))
+            add_path_modules(named, self._session.python_path, session.imports)
         if is_python:
             add_outside_modules(named, session.code, session.imports)
         files = self.chooser.choose(job, named, inputs, products, carried)

@@ -25,6 +25,7 @@ from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
+from noria.workflows.files.fence import with_contents
 from noria.workflows.files.inputs import normal_name
 from noria.workflows.files.misses import missed_by, report_of
 from noria.workflows.files.side_files import SideFiles, note_scratch
@@ -133,7 +134,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._without = {
             normal_name(Path(name).expanduser()) for name in listed(workflow.executor_settings.without)
         }
-        self._undeclared = UndeclaredFiles(self._without)
+        self._missable = with_contents(self._without)
+        self._undeclared = UndeclaredFiles(self._missable)
         self._planner = CallPlanner(self.dag, declared, shared, self._without, self._undeclared)
         self._run: OpenRun | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
@@ -308,7 +310,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _reason_of(self, error: BaseException) -> str:
         """Say why a call has failed, and whether an earlier job has written the files that it has missed."""
-        if unsent := unsent_reason(report_of(error)["lookups"], self._without):
+        if unsent := unsent_reason(report_of(error)["lookups"], self._missable):
             return f"{unsent}. Without it, {reason_of(error)}"
         lost = list(filter(self._undeclared.holds, missed_by(error)["files"]))
         if left := list(filter(self._undeclared.is_scratch, lost)):
@@ -319,7 +321,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         """Apply the report of a job whose outputs have arrived."""
         if len(report["changes"]) > UNDECLARED_MAX:
             raise RuleRefused("its miner reports more changes than a job can make: run it again")
-        if unsent := unsent_reason(report["lookups"], self._without):
+        if unsent := unsent_reason(report["lookups"], self._missable):
             raise RuleRefused(unsent)
         members = members_of(job)
         returned = self._take_side_files(job.name, call, report)

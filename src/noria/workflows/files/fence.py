@@ -76,6 +76,15 @@ def ways_to(paths: Iterable[str], listed: Set[str], without: Collection[str]) ->
     return {name: name in listed for name in sorted(names.difference(map(os.path.realpath, without)))}
 
 
+def with_contents(without: Iterable[str]) -> set[str]:
+    """Return those paths `without` of which a job may also miss the modules and scratch files.
+
+    A user names a folder such as the home folder, or one above the project, to let jobs list it in part.
+    """
+    reals = {name: Path(name).resolve() for name in without}
+    return {name for name, real in reals.items() if not is_wide(real) and real not in Path.cwd().parents}
+
+
 def build_fence(
     folders: Set[str], opened: Set[str], listing: ProjectListing, products: Set[str], without: Collection[str]
 ) -> Fence:

@@ -155,7 +155,7 @@ def _run_among_links(
     stand_ins = StandIns(CLOCKED, STATE)
     try:
         names_of = _lay_stand_ins(order, stand_ins, links, scratch)
-        observe_imports(base, lacks_user_site=order["lacks_user_site"])
+        observe_imports(base, watched, lacks_user_site=order["lacks_user_site"])
         for place, name in watched.items():
             stand_ins.watch_listings(place, name)
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
@@ -225,11 +225,9 @@ def _run_watched(
 
 
 def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeError | None:
-    # Python lists each folder of its search path. The client checks what it has sought there.
-    searched = {os.path.dirname(path.removesuffix("/")) for path in noted_lookups(order["home"])}
     missed: Missed = {
         "files": names_of(stand_ins.used()),
-        "folders": names_of(stand_ins.entered()) + sorted(stand_ins.listed() - searched),
+        "folders": names_of(stand_ins.entered()) + sorted(stand_ins.listed()),
         "programs": sorted(found_programs().union(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     folders = order["programs"]

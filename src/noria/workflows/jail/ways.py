@@ -22,7 +22,7 @@ def partial_folders(order: JobOrder, links: ProjectLinks) -> dict[str, str]:
             names[place] = path
     if moved and order["checks_paths"]:
         names |= {folder: folder for folder in moved}
-        # All its true entries may be there, but so are the moved folders.
-        if top in order["ways"]:
-            names[top] = top
+        # All its true entries are there, so only the moved folders make its listing differ.
+        if order["ways"].get(top):
+            names[top] = moved[0]
     return names
