@@ -20,6 +20,7 @@ RULES = """
 """
 FILES = {
     "seeded.py": 'import importlib, os\nKEY = "LAB_SEED"\n'
+    "os.cpu_count()\n"
     'print(os.getenv(KEY), importlib.import_module("lab").X)',
     "configured.py": 'from pathlib import Path\nprint((Path.home() / ".config" / "lab.ini").read_text())',
     "../modules/lab/__init__.py": "X = 7",
@@ -37,6 +38,8 @@ def test_variables_and_loose_modules_travel_but_settings_are_named(tmp_path):
     assert (folder / "inherits").exists(), done.stdout
     assert (folder / "inherits").read_text() == "3 7\ninline\n"
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
+    assert "inherits asks for the number of cores with 'cpu_count'" in done.stdout
+    assert "configured asks" not in done.stdout
     assert "SandboxWarning" not in done.stdout
     assert "runs again" not in done.stdout
 

@@ -34,12 +34,16 @@ from noria.workflows.steps import output_name, plan_step
 
 @dataclass(frozen=True, slots=True)
 class JobCall:
-    """The `options` of a job's view, its `order`, its `files`, and the `carried` packages among these."""
+    """The `options` of a job's view, its `order`, its `files`, and the `carried` packages among these.
+
+    `core_queries` is as in its `JobSession`.
+    """
 
     options: dict[str, Any]
     order: JobOrder
     files: ChosenFiles
     carried: list[CarriedPackages]
+    core_queries: list[str]
 
     @property
     def first_product(self) -> str:
@@ -166,7 +170,7 @@ class CallPlanner:
             "outputs": [*map(output_name, outputs), *logs, f"{side_folder}/"],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
-        return JobCall(options, order, files, carried)
+        return JobCall(options, order, files, carried, session.core_queries)
 
 
 def _needs_own_packages(

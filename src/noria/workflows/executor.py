@@ -70,6 +70,10 @@ GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets th
 SOURCES: Final = "every job gets the project's small source files: {names}"
 CARRIED: Final = "no index gives miners your {names}, so jobs get the files of your installation"
 VARIABLES: Final = "jobs get these of your variables: {names}"
+OTHER_CORES: Final = (
+    "{rule} asks for the number of cores with {names}, which may give another number than on this machine. "
+    "If a result depends on it, as parallel random numbers do, use the rule's threads instead"
+)
 ACTIVATED: Final = (
     "a job lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
     "--noria-conda {prefix} to give them to all rules from the start, or --noria-without {prefix}/bin to "
@@ -349,7 +353,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         return files.returned
 
     def _announce(self, job: Any, call: JobCall) -> None:
-        """Name, once, all that leaves this machine without being declared."""
+        """Name, once, all that leaves this machine without being declared, and what may differ elsewhere."""
+        self._warn_of(job.name, {OTHER_CORES: call.core_queries})
         if names := ", ".join(map(repr, sorted(call.files.guessed - self._guessed))):
             self._guessed |= call.files.guessed
             self.logger.warning(f"noria: {GUESSED.format(rule=job.name, names=names)}")
@@ -358,9 +363,9 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         for one in call.carried:
             self._warn_once(str(one.names), CARRIED.format(names=", ".join(one.names)))
 
-    def _warn_of(self, rule: str, paths: dict[str, list[str]]) -> None:
-        """Give each warning that has paths, once for a rule."""
-        for text, names in paths.items():
+    def _warn_of(self, rule: str, notices: dict[str, list[str]]) -> None:
+        """Give each warning that has names, once for a rule."""
+        for text, names in notices.items():
             if names:
                 self._warn_once(text + rule, printable(text.format(rule=rule, names=some(names))))
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from noria.workflows.files.inputs import CODE_SUFFIXES, read_code
 from noria.workflows.software.imports import files_imported_in, names_imported_in, reached_code
@@ -16,15 +17,24 @@ from noria.workflows.software.search_path import python_path
 from noria.workflows.software.settings import collation, home_settings
 from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
 
+CORE_QUERY: Final = re.compile(
+    r"\b(detectCores|availableCores|cpu_count|sched_getaffinity|_NPROCESSORS_ONLN)\b"
+)
+"""``nproc`` is not among these, since it follows a rule's threads on every machine."""
+
 
 @dataclass(frozen=True, slots=True)
 class JobSession:
-    """The `variables` and `settings` of a job's order, its top-level `imports`, and its files of `code`."""
+    """The `variables` and `settings` of a job's order, its top-level `imports`, and its files of `code`.
+
+    That code asks for the machine's number of cores through the `core_queries`.
+    """
 
     variables: dict[str, str]
     settings: dict[str, int]
     imports: set[str]
     code: list[Path]
+    core_queries: list[str]
 
 
 class UserSession:
@@ -64,4 +74,5 @@ class UserSession:
         refuse_read(codes, known)
         names = names_imported_in(codes) | self._imported
         unsent = {name: value for name, value in variables.items() if name not in self._declared}
-        return JobSession(unsent, home_settings(self._without, codes), names, list(reached))
+        queries = sorted({name for code in codes for name in CORE_QUERY.findall(code)})
+        return JobSession(unsent, home_settings(self._without, codes), names, list(reached), queries)
