@@ -14,6 +14,9 @@ RULES = """
     rule inherits:
         output: "inherits"
         shell: "python3 seeded.py > {output}; python3 -c 'import inline' >> {output}"
+    rule counts:
+        output: "counts"
+        shell: "env | grep -E '^(MC_CORES|(NUMBA|OMP)_NUM_THREADS)=' | sort > {output}"
     rule configured:
         output: "configured"
         shell: "python3 configured.py > {output}"
@@ -34,9 +37,11 @@ def test_variables_and_loose_modules_travel_but_settings_are_named(tmp_path):
     require_jail()
     folder = project_with(tmp_path, RULES, FILES)
     session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "modules"), "HOME": str(tmp_path / "home")}
-    done = snakemake(folder, "inherits", "configured", *IN_JAIL, "--keep-going", TZ="Asia/Tokyo", **session)
+    session |= {"TZ": "Asia/Tokyo", "NUMBA_NUM_THREADS": "5", "OMP_NUM_THREADS": "5"}
+    done = snakemake(folder, "inherits", "counts", "configured", *IN_JAIL, "--keep-going", **session)
     assert (folder / "inherits").exists(), done.stdout
     assert (folder / "inherits").read_text() == "3 7\ninline\n"
+    assert (folder / "counts").read_text() == "NUMBA_NUM_THREADS=5\nOMP_NUM_THREADS=1\n"
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
     assert "inherits asks for the number of cores with 'cpu_count'" in done.stdout
     assert "configured asks" not in done.stdout

@@ -26,6 +26,7 @@ from snakemake.utils import format as format_like_snakemake
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.client.files.output import expanded
+from noria.native.jail.mounts.view import THREAD_COUNTS
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name, quoted_in, strings_in, strings_under, words_of
 from noria.workflows.files.listing import STATE, is_inside
@@ -175,7 +176,9 @@ def _refuse_unsupported(job: Any) -> None:
 
 
 def _variables(threads: int, scratch: str) -> dict[str, str]:
-    return dict.fromkeys(THREAD_VARIABLES, str(threads)) | dict.fromkeys(SCRATCH_VARIABLES, scratch)
+    # A jail sets more such numbers than Snakemake does, and would so replace the user's.
+    counts = {name: os.environ[name] for name in THREAD_COUNTS if name in os.environ}
+    return counts | dict.fromkeys(THREAD_VARIABLES, str(threads)) | dict.fromkeys(SCRATCH_VARIABLES, scratch)
 
 
 def _arguments(job: Any, cached: dict[str, str]) -> dict[str, Any]:

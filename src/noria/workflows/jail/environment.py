@@ -29,6 +29,8 @@ def shared_variables(order: JobOrder) -> dict[str, str]:
     variables = dict(os.environ)
     # Snakemake leaves the seed to the user. In contrast, a conda environment's variables replace the user's.
     variables.pop("PYTHONHASHSEED", None)
+    # Without this, R's mclapply starts two processes on any machine. Its random numbers depend on how many.
+    variables.pop("MC_CORES", None)
     # Without a zone, R looks for the machine's, and warns.
     variables = {"TZ": "UTC"} | order["variables"] | variables
     python = shutil.which("python", path=f"{variables['CONDA_PREFIX']}/bin") if order["has_conda"] else None
