@@ -85,6 +85,7 @@ def empty_lab(folder: Path) -> Iterator[Reader]:
         yield reader
 
 
+@pytest.mark.early
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_new_member_gets_a_first_result(tmp_path: Path) -> None:

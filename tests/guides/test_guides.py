@@ -91,6 +91,7 @@ def shared_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[M
 
 
 @pytest.mark.long
+@pytest.mark.early
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("machines_are_possible")
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ from tests.native.jails import require_jail
 LINES = range(1, 10)
 
 
+@pytest.mark.early
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_map_survives_a_killed_machine_and_its_fees_earn_a_block(tmp_path: Path) -> None:

@@ -25,6 +25,7 @@ from tests.lab.wiring import Lab
 CLOSED = "does not accept connections from this machine on port"
 
 
+@pytest.mark.early
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_group_works_through_everyday_faults(lab: Lab) -> None:

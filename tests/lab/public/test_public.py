@@ -56,6 +56,7 @@ def network(lab: Lab, tmp_path: Path) -> PublicLab:
     return PublicLab(lab, tmp_path)
 
 
+@pytest.mark.early
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_stranger_gets_a_result_from_a_launched_network(network: PublicLab) -> None:
