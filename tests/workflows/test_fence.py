@@ -113,13 +113,11 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
 
 
 LISTINGS = """
-    PYTHON = "python3 -c 'import os, sys; sys.path.insert(0, os.path.dirname(os.getcwd()));"
     LOOKS = {
         "parent": ([], "ls $(dirname $PWD)"),
         "accepted": ([], "ls $(dirname $(dirname $PWD))"),
         "home": ([], "cd; ls"),
-        "imports": ([], PYTHON + "import csv'"),
-        "both": ([], PYTHON + "import csv; os.listdir(sys.path[0])'"),
+        "imports": ([], "PYTHONPATH=$(dirname $PWD) python3 -c 'import csv'"),
         "own": (config["far"], "ls -A | grep '^[.]'"),
         "far": (config["far"], "ls $(dirname $(dirname $(dirname $1)))"),
     }
@@ -149,12 +147,14 @@ def test_a_job_that_lists_a_folder_which_it_sees_only_in_part_fails(tmp_path, re
     far.parent.mkdir(parents=True)
     far.touch()
     accepted = folder.parent.parent
-    refused = {"parent": folder.parent, "both": folder.parent, "home": Path.home().resolve()}
+    refused = {"parent": folder.parent, "home": Path.home()}
     options = *IN_JAIL, "--keep-going", "--config", f"far={far}", "--noria-without", str(accepted)
     caches = {f"XDG_{name}_HOME": str(tmp_path / name) for name in ("CACHE", "STATE")}
     done = snakemake(folder, *refused, "accepted", "imports", "own", "far", *options, **caches)
     for rule, listed in refused.items():
         assert f"{rule} failed on Noria: it looks into '{listed}'" in done.stdout, done.stdout
+    assert f"imports has '{folder.parent}' on Python's search path" in done.stdout
+    assert done.stdout.count("on Python's search path") == 1
     results = {path.stem: path.read_text() for path in folder.glob("*.out")}
     assert results.keys() == {"accepted", "imports", "own", "far"}, done.stdout
     assert (results["own"], results["far"]) == (".snakemake\n", "b\n")
@@ -165,19 +165,6 @@ def test_accepting_a_listing_accepts_no_missed_module_or_scratch_file(tmp_path, 
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     whole = {"data", "../other", f"{tmp_path}/home/cache"}
     assert fence.with_contents([*whole, "..", str(tmp_path), f"{tmp_path}/home", "/tmp"]) == whole
-
-
-def test_a_folder_above_the_project_may_be_on_the_users_python_path(tmp_path):
-    require_jail()
-    rules = """
-        rule:
-            output: "seen"
-            shell: "python3 -c 'import csv'; ls $(dirname $PWD) > {output}"
-    """
-    folder = project_with(tmp_path, rules, {"../a.csv": "1"})
-    done = snakemake(folder, *IN_JAIL, PYTHONPATH=str(tmp_path))
-    assert "runs again" not in done.stdout
-    assert (folder / "seen").read_text().split() == ["a.csv", "cache", "project"], done.stdout
 
 
 def test_a_fence_shows_two_levels_at_most_and_nothing_of_a_wide_folder(tmp_path, monkeypatch):

@@ -158,17 +158,28 @@ def test_only_an_answer_of_all_miners_refuses_an_environment():
 
 def test_a_rule_may_give_its_environment_by_name_or_folder(tmp_path):
     require_jail()
-    rules = [("named", "own"), ("placed", "../envs/own"), ("absent", "no")]
+    rules = [("named", "own"), ("placed", "../envs/own"), ("absent", "no"), ("keyed", "keyed")]
+    rules.append(("counts", "counts.yml"))
     rule = 'rule {0}:\n    output: "{0}"\n    conda: "{1}"\n    shell: "tool > {{output}}"\n'
     info = json.dumps({"root_prefix": "/", "envs_dirs": [str(tmp_path / "envs")], "conda_version": "25.1.0"})
     files = {"../bin/conda": f"#!/bin/sh\necho '{info}'\n"}
-    folder = project_with(tmp_path, "".join(rule.format(*one) for one in rules), files)
+    files["../envs/keyed/conda-meta/state"] = json.dumps(
+        {"env_vars": {"OLD": "***unset***", "KEY": "hidden"}}
+    )
+    files["counts.yml"] = (
+        "{channels: [tiny], dependencies: [tool], variables: {MC_CORES: 1, OMP_NUM_THREADS: 3}}"
+    )
+    text = "".join(rule.format(*one) for one in rules[:-1])
+    text += rule.format(*rules[-1]).replace("tool", "printenv MC_CORES OMP_NUM_THREADS")
+    folder = project_with(tmp_path, text, files)
     (tmp_path / "bin/conda").chmod(0o755)
     with Channel(tmp_path) as channel:
         _environment_with_tool(tmp_path / "envs/own", channel)
         variables = {"PATH": f"{tmp_path}/bin:{PATH}", "NORIA_CONDA_CHANNELS": channel.option}
         done = snakemake(folder, *dict(rules), *IN_JAIL, "--sdm", "conda", "--keep-going", **variables)
     assert "this machine has no conda environment 'no'" in done.stdout, done.stdout
+    assert "envs/keyed sets KEY, which jobs do not get" in done.stdout
+    assert (folder / "counts").read_text() == "1\n3\n"
     assert [(folder / name).read_text() for name in ("named", "placed")] == ["tool 1.0\n"] * 2
 
 

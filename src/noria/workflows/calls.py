@@ -26,10 +26,10 @@ from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
 from noria.workflows.software.programs import UserPrograms
 from noria.workflows.software.reruns import environment_hash
-from noria.workflows.software.search_path import add_outside_modules, add_path_modules
+from noria.workflows.software.search_path import add_outside_modules, modules_in
 from noria.workflows.software.session import UserSession
 from noria.workflows.software.variables import refuse_tokens
-from noria.workflows.steps import output_name, plan_step
+from noria.workflows.steps import COUNT_VARIABLES, output_name, plan_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,8 +75,8 @@ class CallPlanner:
         self._settings = dag.workflow.executor_settings
         self._is_local = self._settings.local
         self._programs = UserPrograms(without, has_chosen=bool(self._settings.conda))
-        subdir = CondaLocks(is_local=self._is_local).subdir
-        self._packed = cache(partial(pack, subdir=subdir, is_user_base=False))
+        self._subdir = CondaLocks(is_local=self._is_local).subdir
+        self._packed = cache(partial(pack, subdir=self._subdir, is_user_base=False))
         self.chooser = FileChooser(dag, shared, without, undeclared)
         self._session = UserSession(dag.workflow, declared, without, self.chooser.files.is_written)
 
@@ -102,6 +102,10 @@ class CallPlanner:
         stated = environments.pop()
         environment = stated or common
         base = environment.carried(is_local=self._is_local) if environment else None
+        variables = environment.variables(self._subdir) if environment else {}
+        for each in planned.values():
+            # Snakemake activates an environment after it has set the numbers of threads.
+            each.step["env"] |= {name: variables[name] for name in COUNT_VARIABLES.intersection(variables)}
         is_chosen = bool(stated or self._settings.conda)
         needs_own = _needs_own_packages(members, environment, is_stated=bool(stated), is_chosen=is_chosen)
         own = self._packed(packages) if needs_own else None
@@ -130,7 +134,7 @@ class CallPlanner:
         is_python = any(each.is_python for each in planned.values())
         # As in Snakemake, a rule's own environment hides PYTHONPATH from commands.
         if is_python or not stated:
-            add_path_modules(named, self._session.python_path, session.imports)
+            named.add_modules(modules_in(self._session.python_path, session.imports))
         if is_python:
             add_outside_modules(named, session.code, session.imports)
         files = self.chooser.choose(job, named, inputs, products, carried)

@@ -25,7 +25,7 @@ from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall, members_of
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.fence import with_contents
+from noria.workflows.files.fence import searched_ways, with_contents
 from noria.workflows.files.inputs import normal_name
 from noria.workflows.files.misses import missed_by, report_of
 from noria.workflows.files.side_files import SideFiles, note_scratch
@@ -107,6 +107,10 @@ NOT_KEPT: Final = (
 IN_THE_WAY: Final = (
     "An earlier job has left {names} in its scratch space, so later jobs see that too. To hide it from "
     "them, name it in --noria-without"
+)
+PARTLY_SHOWN: Final = (
+    "{rule} has {names} on Python's search path, but sees only part of that. If it also lists the folder "
+    "itself, it misses files: add those to its input. If not, name the folder in --noria-without"
 )
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
@@ -327,6 +331,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             raise RuleRefused("its miner reports more changes than a job can make: run it again")
         if unsent := unsent_reason(report["lookups"], self._missable):
             raise RuleRefused(unsent)
+        self._warn_of(job.name, {PARTLY_SHOWN: searched_ways(call.order["ways"], report["lookups"])})
         members = members_of(job)
         returned = self._take_side_files(job.name, call, report)
         restore_details(members, call.files.sent | returned, report)

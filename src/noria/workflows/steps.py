@@ -37,6 +37,8 @@ THREAD_VARIABLES: Final = tuple(
     f"{library}_THREADS"
     for library in ("OMP_NUM", "GOTO_NUM", "OPENBLAS_NUM", "MKL_NUM", "VECLIB_MAXIMUM", "NUMEXPR_NUM")
 )
+COUNT_VARIABLES: Final = frozenset((*THREAD_VARIABLES, *THREAD_COUNTS))
+"""The numbers of threads that Snakemake sets, or a jail."""
 SCRATCH_VARIABLES: Final = ("TMPDIR", "TMP", "TEMPDIR", "TEMP")
 CACHED: Final = f"{STATE}/sources"
 """A jail's name for Snakemake's cache of sources, into which ``workflow.source_path`` points."""

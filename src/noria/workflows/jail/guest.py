@@ -155,7 +155,7 @@ def _run_among_links(
     stand_ins = StandIns(CLOCKED, STATE)
     try:
         names_of = _lay_stand_ins(order, stand_ins, links, scratch)
-        observe_imports(base, watched, lacks_user_site=order["lacks_user_site"])
+        observe_imports(base, lacks_user_site=order["lacks_user_site"])
         for place, name in watched.items():
             stand_ins.watch_listings(place, name)
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
@@ -225,9 +225,12 @@ def _run_watched(
 
 
 def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeError | None:
+    # Python lists each folder of its search path. The client checks what it has sought there.
+    searched = {os.path.dirname(path.removesuffix("/")) for path in noted_lookups(order["home"])}
+    listed = sorted(stand_ins.listed() - searched)
     missed: Missed = {
         "files": names_of(stand_ins.used()),
-        "folders": names_of(stand_ins.entered()) + sorted(stand_ins.listed()),
+        "folders": names_of(stand_ins.entered()) + listed,
         "programs": sorted(found_programs().union(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     folders = order["programs"]
@@ -235,12 +238,15 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
         f"{folder}/{name}" for name in missed["programs"] for folder, names, *_ in folders if name in names
     ]
     fenced = {name for name, *_ in order["fence"]} if missed["files"] else set()
+    top = os.readlink(order["mount"])
+    # All its true entries are there, so only the moved folders can make its listing differ.
+    crowded = [top] if order["ways"].get(top) and top in listed else []
     reasons = {
         SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
         OWN_BUILD: own,
         BEYOND: [name for name in missed["files"] if name in fenced],
         USED: missed["files"],
-        SEARCHED: [name for name in missed["folders"] if os.path.basename(name).startswith(OUTSIDE)],
+        SEARCHED: crowded + [one for one in missed["folders"] if os.path.basename(one).startswith(OUTSIDE)],
         ENTERED: missed["folders"],
         LACKED: missed["programs"],
     }

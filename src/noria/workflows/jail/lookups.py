@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,14 +24,13 @@ JAILS_OWN: Final = (PRIVATE, "/packages", "/noria", "/.home/.noria-modules")
 MINOR_VERSIONS: Final = range(6, 24)
 """Each version of Python 3 has its own folder in the user base."""
 OBSERVER: Final = """\
-def _observe(own, moved, earlier, notes, unread, watched):
+def _observe(own, moved, earlier, notes, unread):
     import os, sys
-    from importlib.machinery import BuiltinImporter, FileFinder, FrozenImporter, PathFinder
+    from importlib.machinery import BuiltinImporter, FrozenImporter, PathFinder
 
     if unread.get(sys.prefix) in sys.path:
         sys.path.remove(unread[sys.prefix])
     own = tuple(folder + "/" for folder in own + (sys.prefix, sys.base_prefix))
-    watched = set(watched)
     noted = set()
     # The program may replace these functions later.
     open_file = os.open
@@ -81,21 +79,8 @@ def _observe(own, moved, earlier, notes, unread, watched):
                 write(file, os.fsencode("\\0".join(new) + "\\0"))
                 close(file)
 
-    class EveryName:
-        def __contains__(self, name):
-            return True
-
-    fill_cache = getattr(FileFinder, "_fill_cache", None)
-
-    def fill_unless_watched(finder):
-        if watched.isdisjoint(map(os.path.realpath, outside([finder.path]))):
-            fill_cache(finder)
-        else:
-            finder._path_cache = EveryName()
-
     if not any(getattr(one, "__name__", "") == "NoriaObserver" for one in sys.meta_path):
         sys.meta_path.insert(0, NoriaObserver)
-        FileFinder._fill_cache = fill_unless_watched
     if __name__ == "sitecustomize":
         later = sys.path[sys.path.index(os.path.dirname(__file__)) + 1 :]
         NoriaObserver.find_spec(__name__, later)
@@ -116,25 +101,19 @@ if _hidden:
 Python 2 must be able to parse it, and then ignores its `ImportError`. A temporary folder that the job has
 made holds nothing of the user's.
 
-An import lists each folder of ``sys.path``, but a job fails if it lists a watched one. There, Python is made
-to test for each file instead. If a later version renames its cache, such a job fails again, and says why.
-
 A noted path has no ending. It ends with a slash if the import has failed, so that a folder would have served.
 """
 
 
-def observe_imports(variables: dict[str, str], watched: Iterable[str], *, lacks_user_site: bool) -> None:
-    """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`.
-
-    Its imports then do not list the `watched` folders.
-    """
+def observe_imports(variables: dict[str, str], *, lacks_user_site: bool) -> None:
+    """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`."""
     project = os.getcwd()
     moved = f"{project}/{ASIDE}/"
     earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
     bases = [os.path.expanduser("~/.local")]
     # The jail's Python must not search a folder that the user's own ignores.
     unread = {sys.prefix: _site_in(bases[0], sys.version_info.minor)} if lacks_user_site else {}
-    arguments = (project, *JAILS_OWN), moved, earlier, NOTES, unread, sorted(watched)
+    arguments = (project, *JAILS_OWN), moved, earlier, NOTES, unread
     os.mkdir(FOLDER)
     module = Path(FOLDER, "sitecustomize.py")
     module.write_text(OBSERVER.replace("ARGUMENTS", ascii(arguments)))

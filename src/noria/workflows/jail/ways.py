@@ -15,14 +15,14 @@ def partial_folders(order: JobOrder, links: ProjectLinks) -> dict[str, str]:
     moved = moved_folders(top)
     names = {path: path for path in order["ways"] if path == "/tmp" or is_scaffold(path)}
     if order["real_home"] in order["ways"]:
-        names[os.path.expanduser("~")] = order["real_home"]
+        names[os.path.expanduser("~")] = order["home"]
     for path, is_listed in order["ways"].items():
         place = links.place_of(path)
         if not is_listed and (place == path or order["checks_paths"]):
             names[place] = path
     if moved and order["checks_paths"]:
         names |= {folder: folder for folder in moved}
-        # All its true entries are there, so only the moved folders make its listing differ.
-        if order["ways"].get(top):
-            names[top] = moved[0]
+        # All its true entries may be there, but so are the moved folders.
+        if top in order["ways"]:
+            names[top] = top
     return names

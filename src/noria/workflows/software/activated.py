@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -14,8 +15,8 @@ from typing import Final
 
 import msgspec
 
-from noria.native.client.conda.option import CondaLocks, source_of
-from noria.native.client.conda.recipes import EXPLICIT, PIP_PIN
+from noria.native.client.conda.option import CondaFile, CondaLocks, source_of
+from noria.native.client.conda.recipes import EXPLICIT, PIP_PIN, RecipeError, recipe_of_text
 from noria.native.conda.locks import WHEELS
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.system import is_linux
@@ -27,6 +28,8 @@ from noria.workflows.software.r_packages import added_r_packages, r_libraries
 
 RECORDS: Final = "conda-meta"
 CONDA_SECONDS: Final = 60
+UNSET: Final = "***unset***"
+"""Conda keeps this value for a variable that the user has removed from an environment."""
 USE_FILE: Final = "name a .yaml file in the rule"
 
 
@@ -47,6 +50,10 @@ class _Record(msgspec.Struct, frozen=True):
     paths_data: _Files = _Files()
 
 
+class _State(msgspec.Struct, frozen=True):
+    env_vars: dict[str, object] = {}
+
+
 class _Info(msgspec.Struct, frozen=True):
     root_prefix: str
     envs_dirs: tuple[str, ...]
@@ -62,6 +69,15 @@ class JobEnvironment:
     file: Path
     prefix: Path | None = None
     has_snakemake: bool = False
+
+    def variables(self, subdir: str) -> dict[str, str]:
+        """Return the file's ``variables:``, or raise `InvalidOption`."""
+        source = source_of(self.file)
+        # The job's call reports a faulty file.
+        with suppress(RecipeError):
+            found = recipe_of_text(source.text, subdir) if isinstance(source, CondaFile) else source
+            return dict(found.variables)
+        return {}
 
     def carried(self, *, is_local: bool) -> CarriedPackages | None:
         """Return the prefix's packages that the lock lacks. Raise `RuleRefused` or `InvalidOption`."""
@@ -115,6 +131,14 @@ def named_prefix(name: str) -> Path:
     if found := next((folder for folder in folders if (folder / RECORDS).is_dir()), None):
         return found
     raise RuleRefused(f"this machine has no conda environment {name!r}: create it, or {USE_FILE}")
+
+
+def refuse_variables(prefix: Path) -> None:
+    """Raise `RuleRefused` if an environment's folder has variables of its own, which are often secrets."""
+    with suppress(OSError, msgspec.MsgspecError):
+        state = msgspec.json.decode((prefix / RECORDS / "state").read_bytes(), type=_State)
+        if names := ", ".join(name for name, value in state.env_vars.items() if value != UNSET):
+            raise RuleRefused(f"its environment {prefix} sets {names}, which jobs do not get: {USE_FILE}")
 
 
 def activated_with(programs: Iterable[str]) -> Path | None:

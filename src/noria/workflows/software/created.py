@@ -18,7 +18,7 @@ from noria.native.conda.channels import own_channels, public_url
 from noria.primitives.system import is_linux
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name
-from noria.workflows.software.activated import JobEnvironment, named_prefix, pin_file_of
+from noria.workflows.software.activated import JobEnvironment, named_prefix, pin_file_of, refuse_variables
 from noria.workflows.software.environments import environment_file, uses_conda
 from noria.workflows.software.reruns import MinersEnvironment
 
@@ -57,6 +57,7 @@ def remedy_for(error: BaseException, job: Any, *, has_gpus: bool) -> str:
 def _existing(spec: Any) -> JobEnvironment:
     """Return the environment of this machine that a rule gives by its name or its folder."""
     prefix = named_prefix(spec.name) if isinstance(spec, CondaEnvNameSpec) else Path(spec.path)
+    refuse_variables(prefix)
     return JobEnvironment(pin_file_of(prefix), prefix)
 
 

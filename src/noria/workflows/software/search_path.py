@@ -45,15 +45,6 @@ def added_folders() -> list[Path]:
     return _added(tuple(dict.fromkeys([*script_path(), *block_path()])))
 
 
-def add_path_modules(named: NamedPaths, folders: Collection[Path], names: Collection[str]) -> None:
-    """Give a job the modules with these top-level `names` from the `folders` of ``PYTHONPATH``."""
-    named.add_modules(modules_in(folders, names))
-    # Python lists each as it starts. A jail always has those above the project, so it needs all their names.
-    above = {str(folder) for folder in folders if folder.resolve() in Path.cwd().parents}
-    named.above |= above
-    named.searched |= above
-
-
 def add_outside_modules(named: NamedPaths, code: Collection[Path], names: Collection[str]) -> None:
     """Give a job the modules of the added folders outside the project.
 
