@@ -5,6 +5,7 @@ import hashlib
 import json
 import re
 import subprocess
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -163,9 +164,8 @@ def test_a_rule_may_give_its_environment_by_name_or_folder(tmp_path):
     rule = 'rule {0}:\n    output: "{0}"\n    conda: "{1}"\n    shell: "tool > {{output}}"\n'
     info = json.dumps({"root_prefix": "/", "envs_dirs": [str(tmp_path / "envs")], "conda_version": "25.1.0"})
     files = {"../bin/conda": f"#!/bin/sh\necho '{info}'\n"}
-    files["../envs/keyed/conda-meta/state"] = json.dumps(
-        {"env_vars": {"OLD": "***unset***", "KEY": "hidden"}}
-    )
+    state = {"OLD": "***unset***", "KEY": "hidden", "SAME": "1", "OTHER": "2"}
+    files["../envs/keyed/conda-meta/state"] = json.dumps({"env_vars": state})
     files["counts.yml"] = (
         "{channels: [tiny], dependencies: [tool], variables: {MC_CORES: 1, OMP_NUM_THREADS: 3}}"
     )
@@ -176,9 +176,11 @@ def test_a_rule_may_give_its_environment_by_name_or_folder(tmp_path):
     with Channel(tmp_path) as channel:
         _environment_with_tool(tmp_path / "envs/own", channel)
         variables = {"PATH": f"{tmp_path}/bin:{PATH}", "NORIA_CONDA_CHANNELS": channel.option}
-        done = snakemake(folder, *dict(rules), *IN_JAIL, "--sdm", "conda", "--keep-going", **variables)
+        variables |= {"KEY": "hidden", "SAME": "1", "OTHER": "3"}
+        options = "--sdm", "conda", "--keep-going", "--envvars", "SAME", "OTHER"
+        done = snakemake(folder, *dict(rules), *IN_JAIL, *options, **variables)
     assert "this machine has no conda environment 'no'" in done.stdout, done.stdout
-    assert "envs/keyed sets KEY, which jobs do not get" in done.stdout
+    assert "envs/keyed sets KEY, OTHER, which jobs do not get" in done.stdout
     assert (folder / "counts").read_text() == "1\n3\n"
     assert [(folder / name).read_text() for name in ("named", "placed")] == ["tool 1.0\n"] * 2
 
@@ -193,13 +195,16 @@ def test_jobs_get_optional_dependencies_and_the_imports_of_all_tracked_code(tmp_
 
 def test_one_file_serves_all_rules_and_its_lock_is_named(tmp_path):
     require_jail()
-    folder = project_with(tmp_path, TOOLS, {"all.yml": "channels: [tiny]\ndependencies: [tool]\n"})
+    recipe = "{channels: [tiny], dependencies: [tool], variables: {MC_CORES: 5, OMP_NUM_THREADS: 3}}"
+    counts = 'rule counts:\n    output: "counts"\n    shell: "printenv MC_CORES OMP_NUM_THREADS > counts"\n'
+    folder = project_with(tmp_path, textwrap.dedent(TOOLS) + counts, {"all.yml": recipe})
     with Channel(tmp_path) as channel:
         channel.add("tool", "2.0")
-        words = ["made", "plain", *IN_JAIL, "--noria-conda", "all.yml"]
+        words = ["made", "plain", "counts", *IN_JAIL, "--noria-conda", "all.yml"]
         done = snakemake(folder, *words, NORIA_CONDA_CHANNELS=channel.option)
     assert done.returncode == 0, done.stdout
     assert (folder / "made").read_text() == "tool 2.0\n"
+    assert (folder / "counts").read_text() == "5\n1\n"
     assert done.stdout.count("jobs get the versions in all.yml.linux-") == 1
 
 

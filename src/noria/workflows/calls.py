@@ -29,7 +29,7 @@ from noria.workflows.software.reruns import environment_hash
 from noria.workflows.software.search_path import add_outside_modules, modules_in
 from noria.workflows.software.session import UserSession
 from noria.workflows.software.variables import refuse_tokens
-from noria.workflows.steps import COUNT_VARIABLES, output_name, plan_step
+from noria.workflows.steps import COUNT_VARIABLES, THREAD_VARIABLES, output_name, plan_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,16 +96,18 @@ class CallPlanner:
         for each in planned.values():
             contents = [each.code.encode(errors="replace"), *each.step["scripts"].values()]
             refuse_tokens(contents, self._declared)
-        environments = {own_environment(one, has_gpus=bool(limits["gpus"])) for one in members}
+        has_gpus = bool(limits["gpus"])
+        environments = {own_environment(one, self._declared, has_gpus=has_gpus) for one in members}
         if len(environments) > 1:
             raise RuleRefused("the rules of its group or pipe have different conda environments: use one")
         stated = environments.pop()
         environment = stated or common
         base = environment.carried(is_local=self._is_local) if environment else None
         variables = environment.variables(self._subdir) if environment else {}
+        # Snakemake sets its numbers of threads within the user's environment, and then activates a rule's.
+        counts = COUNT_VARIABLES if stated else COUNT_VARIABLES.difference(THREAD_VARIABLES)
         for each in planned.values():
-            # Snakemake activates an environment after it has set the numbers of threads.
-            each.step["env"] |= {name: variables[name] for name in COUNT_VARIABLES.intersection(variables)}
+            each.step["env"] |= {name: variables[name] for name in counts.intersection(variables)}
         is_chosen = bool(stated or self._settings.conda)
         needs_own = _needs_own_packages(members, environment, is_stated=bool(stated), is_chosen=is_chosen)
         own = self._packed(packages) if needs_own else None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
@@ -133,12 +134,20 @@ def named_prefix(name: str) -> Path:
     raise RuleRefused(f"this machine has no conda environment {name!r}: create it, or {USE_FILE}")
 
 
-def refuse_variables(prefix: Path) -> None:
-    """Raise `RuleRefused` if an environment's folder has variables of its own, which are often secrets."""
+def refuse_variables(prefix: Path, declared: Iterable[str]) -> None:
+    """Raise `RuleRefused` if an environment's folder sets variables that the user has not `declared` alike.
+
+    They do not travel unasked, since they are often secrets.
+    """
+    sent = {name: os.environ.get(name) for name in declared}
     with suppress(OSError, msgspec.MsgspecError):
         state = msgspec.json.decode((prefix / RECORDS / "state").read_bytes(), type=_State)
-        if names := ", ".join(name for name, value in state.env_vars.items() if value != UNSET):
-            raise RuleRefused(f"its environment {prefix} sets {names}, which jobs do not get: {USE_FILE}")
+        lost = [name for name, value in state.env_vars.items() if value not in (UNSET, sent.get(name))]
+        if lost:
+            raise RuleRefused(
+                f"its environment {prefix} sets {', '.join(lost)}, which jobs do not get: export each with "
+                f"that value and name it in --envvars, or {USE_FILE}"
+            )
 
 
 def activated_with(programs: Iterable[str]) -> Path | None:

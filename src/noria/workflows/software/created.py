@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Collection
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -33,12 +34,15 @@ ACTIVATE: Final = (
 UNUSABLE: Final = "Miners cannot have a copy of the environment that Snakemake creates here, because {reason}"
 
 
-def own_environment(job: Any, *, has_gpus: bool) -> JobEnvironment | None:
-    """Return the environment of a job's ``conda:``, as this machine has it if miners can have the same."""
+def own_environment(job: Any, declared: Collection[str], *, has_gpus: bool) -> JobEnvironment | None:
+    """Return the environment of a job's ``conda:``, as this machine has it if miners can have the same.
+
+    The job gets the user's `declared` variables.
+    """
     if not uses_conda(job.dag.workflow) or not (spec := job.conda_env_spec):
         return None
     if (file := environment_file(job)) is None:
-        return _existing(spec)
+        return _existing(spec, frozenset(declared))
     found = _created(job.dag, spec, file, has_gpus=has_gpus)
     return found if isinstance(found, JobEnvironment) else JobEnvironment(file)
 
@@ -54,10 +58,10 @@ def remedy_for(error: BaseException, job: Any, *, has_gpus: bool) -> str:
 
 
 @cache
-def _existing(spec: Any) -> JobEnvironment:
+def _existing(spec: Any, declared: frozenset[str]) -> JobEnvironment:
     """Return the environment of this machine that a rule gives by its name or its folder."""
     prefix = named_prefix(spec.name) if isinstance(spec, CondaEnvNameSpec) else Path(spec.path)
-    refuse_variables(prefix)
+    refuse_variables(prefix, declared)
     return JobEnvironment(pin_file_of(prefix), prefix)
 
 
