@@ -20,6 +20,7 @@ The flow:
 - Meanwhile `watch.Watch` enforces the limits, with the measurements of `usage.py`. `peaks.py` keeps the
   highest of them for the call's report. `kills.py` finds the cause if the kernel kills for lack of memory.
 - `salvage/` saves a failed call's checkpoint and files. `leases.py` keeps writers away meanwhile.
+- `tracer.py` tells a call which paths its processes have missed, if it asks for that.
 
 Invariants:
 
@@ -31,5 +32,5 @@ Invariants:
 
 Bubblewrap dies with the thread that has started it, so one thread runs a jail from its start to its end. It
 checks the limits between its waits for the socket. Checkpoints and `segments.py` have threads of their own.
-Each jail gets the sources of `worker.py`, `folder.py` and `copies.py`, which use only the standard library.
+Each jail gets the sources of `worker.py` and its modules, which use only the standard library.
 """

@@ -1,0 +1,218 @@
+"""Notes the paths that a call's processes miss, list and start, if the call asks for that.
+
+Only the system calls show this for programs in every language. A call may not use ``ptrace(2)`` itself, so
+the worker forks a *tracer*, which only reads. ``seccomp_unotify(2)`` cannot serve: a signal makes its waiting
+call fail with ``EINTR``, and a shell then takes an existing file for missing.
+
+This module runs in the jail, with only the standard library. `docs/protocol/native.md` has its messages.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import os
+import re
+import signal
+import socket
+import struct
+from contextlib import suppress
+
+ADDRESS = "\0noria/tracer"
+"""An abstract socket, which only the jail's network namespace has."""
+REQUEST_BYTES_MAX = 128 << 10
+NOTES_MAX = 20_000
+PATH_BYTES_MAX = 4096
+TEMPORARY = (b"/tmp/", b"/dev/shm/")
+CALLS = {
+    "open": (2, None, "path"),
+    "stat": (4, None, "path"),
+    "lstat": (6, None, "path"),
+    "access": (21, None, "path"),
+    "readlink": (89, None, "path"),
+    "chdir": (80, 49, "path"),
+    "execve": (59, 221, "program"),
+    "openat": (257, 56, "at"),
+    "openat2": (437, 437, "at"),
+    "newfstatat": (262, 79, "at"),
+    "statx": (332, 291, "at"),
+    "readlinkat": (267, 78, "at"),
+    "faccessat": (269, 48, "at"),
+    "faccessat2": (439, 439, "at"),
+    "getdents": (78, None, "listing"),
+    "getdents64": (217, 61, "listing"),
+}
+"""The numbers of each traced system call on x86-64 and AArch64, and the form of its first arguments."""
+REGISTERS = {"x86_64": (15, 14, 13), "aarch64": (8, 0, 1)}
+"""The indexes of a system call's number and first two arguments in ``struct user_regs_struct``."""
+
+_CONTINUE, _GET_REGISTERS, _SEIZE, _LISTEN = 7, 0x4204, 0x4206, 0x4208
+_FORK, _VFORK, _CLONE, _EXEC, _SECCOMP, _STOP = 1, 2, 3, 4, 7, 128
+_EXIT_KILL = 1 << 20
+"""Without their tracer, the processes would go on, and each traced call would fail."""
+_OPTIONS = sum(1 << event for event in (_FORK, _VFORK, _CLONE, _EXEC, _SECCOMP)) | _EXIT_KILL
+_ALL_THREADS = 0x40000000
+_GENERAL_REGISTERS = 1
+_CURRENT_FOLDER = -100
+_ADDRESS_MASK = (1 << 56) - 1
+"""AArch64 ignores a pointer's highest byte."""
+
+
+def listen() -> socket.socket:
+    """Return the socket on which the worker takes requests."""
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    listener.bind(ADDRESS)
+    listener.listen()
+    listener.setblocking(False)
+    return listener
+
+
+def start(connection: socket.socket, rules: bytes) -> None:
+    """Fork a tracer for the request on a `connection`. Its thread will stop at the calls of the `rules`."""
+    if os.fork():
+        return
+    try:
+        signal.set_wakeup_fd(-1)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        # The worker's descriptors lead to the node.
+        os.closerange(0, connection.fileno())
+        os.closerange(connection.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
+        _serve(connection, rules)
+    finally:
+        os._exit(0)
+
+
+def _serve(connection: socket.socket, rules: bytes) -> None:
+    message, [notes], _, _ = socket.recv_fds(connection, REQUEST_BYTES_MAX, 1)
+    request = json.loads(message)
+    tracer = Tracer(notes, re.compile(os.fsencode(request["ignored"])))
+    tracer.seize(request["thread"])
+    connection.send(rules)
+    with suppress(ChildProcessError):
+        while True:
+            tracer.resume(*os.waitpid(-1, _ALL_THREADS))
+
+
+class Tracer:
+    """Appends to the descriptor `notes`, but nothing about the paths whose start matches `ignored`."""
+
+    def __init__(self, notes: int, ignored: re.Pattern[bytes]) -> None:
+        self._notes = notes
+        self._is_ignored = ignored.match
+        self._noted: set[bytes] = set()
+        self._reader = 0
+        self._memory = os.dup(notes)
+        """A descriptor for the memory of the thread `_reader`. To open one takes a fifth of a stop."""
+        self._earlier = {folder + name for folder in TEMPORARY for name in os.listdir(folder)}
+        processor = os.uname().machine
+        column = list(REGISTERS).index(processor)
+        self._forms = {row[column]: row[2] for row in CALLS.values()}
+        self._indexes = REGISTERS[processor]
+        self._registers = (ctypes.c_uint64 * 16)()
+        self._vector = struct.pack("PN", ctypes.addressof(self._registers), ctypes.sizeof(self._registers))
+        self._ptrace = ctypes.CDLL(None, use_errno=True).ptrace
+        self._ptrace.argtypes = ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p
+
+    def seize(self, thread: int) -> None:
+        """Trace a thread, and all that it starts from now on. May raise `OSError`."""
+        if self._ptrace(_SEIZE, thread, None, _OPTIONS):
+            raise OSError(ctypes.get_errno(), "cannot trace")
+
+    def resume(self, thread: int, status: int) -> None:
+        """Note why a thread has stopped, and let it go on as it would without a tracer."""
+        event = status >> 16
+        if event != _SECCOMP:
+            # A thread that has ended, or has started a program, has other memory or none.
+            self._reader = 0
+        if not os.WIFSTOPPED(status):
+            return
+        number = os.WSTOPSIG(status)
+        try:
+            if event == _SECCOMP:
+                self._examine_call(thread)
+            elif event == _EXEC:
+                self._examine_start(thread)
+        except PermissionError:
+            # The process has hidden its memory.
+            self._write(b"incomplete ")
+        except OSError:
+            # It has been killed, or its call is about to fail for a bad argument.
+            pass
+        is_suspended = event == _STOP and number != signal.SIGTRAP
+        self._ptrace(_LISTEN if is_suspended else _CONTINUE, thread, None, 0 if event else number)
+
+    def _examine_call(self, thread: int) -> None:
+        # The kernel writes the length back, which stays the same.
+        if self._ptrace(_GET_REGISTERS, thread, _GENERAL_REGISTERS, self._vector):
+            return
+        number, first, second = (self._registers[index] for index in self._indexes)
+        form = self._forms.get(number)
+        if form == "listing":
+            self._note(b"listed:%d" % thread, os.readlink(_folder_link(thread, first)))
+        elif form == "at":
+            self._examine_path(thread, first, self._text_at(thread, second))
+        elif form:
+            path = self._text_at(thread, first)
+            self._examine_path(thread, _CURRENT_FOLDER, path)
+            if form == "program":
+                self._note_program(path)
+
+    def _text_at(self, thread: int, address: int) -> bytes:
+        if thread != self._reader:
+            memory = os.open(b"/proc/%d/mem" % thread, os.O_RDONLY)
+            os.close(self._memory)
+            self._memory = memory
+            self._reader = thread
+        return os.pread(self._memory, PATH_BYTES_MAX, address & _ADDRESS_MASK).partition(b"\0")[0]
+
+    def _examine_start(self, thread: int) -> None:
+        """Note the interpreter of a script, which the kernel starts without a further system call."""
+        with open(f"/proc/{thread}/cmdline", "rb") as words:
+            self._note_program(words.read(PATH_BYTES_MAX).partition(b"\0")[0])
+
+    def _note_program(self, path: bytes) -> None:
+        if path.startswith(b"/") and os.path.isfile(path):
+            self._note(b"started", os.path.normpath(path))
+
+    def _examine_path(self, thread: int, folder: int, path: bytes) -> None:
+        if not path.startswith(b"/"):
+            path = os.readlink(_folder_link(thread, folder)) + b"/" + path
+        # After a link, ``..`` may lead anywhere.
+        if b"/.." not in path and self._is_ignored(path):
+            return
+        try:
+            os.lstat(path)
+        except FileNotFoundError:
+            real = os.path.realpath(path)
+            if not self._is_in_new_scratch(real):
+                self._note(b"missing", real)
+        except PermissionError:
+            # The process cannot enter that folder either.
+            return
+
+    def _is_in_new_scratch(self, path: bytes) -> bool:
+        """Return whether a path lies in a temporary folder that the call has made, and may fill at will."""
+        for folder in filter(path.startswith, TEMPORARY):
+            top = folder + path.removeprefix(folder).partition(b"/")[0]
+            return top not in self._earlier and os.path.isdir(top)
+        return False
+
+    def _note(self, kind: bytes, path: bytes) -> None:
+        if not self._is_ignored(path):
+            self._write(kind + b" " + path if len(self._noted) < NOTES_MAX else b"incomplete ")
+
+    def _write(self, note: bytes) -> None:
+        if note not in self._noted:
+            self._noted.add(note)
+            # A lost note would pass for a path that nothing has missed.
+            with suppress(OSError):
+                if os.write(self._notes, note + b"\0") > len(note):
+                    return
+            raise SystemExit
+
+
+def _folder_link(thread: int, register: int) -> bytes:
+    descriptor = ctypes.c_int(register).value
+    if descriptor == _CURRENT_FOLDER:
+        return b"/proc/%d/cwd" % thread
+    return b"/proc/%d/fd/%d" % (thread, descriptor)
