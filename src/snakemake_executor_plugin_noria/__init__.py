@@ -26,6 +26,12 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     any_paths: bool = field(
         default=False, metadata={"help": "Accept outputs that show a jail's path for an outside file."}
     )
+    any_cores: bool = field(
+        default=False, metadata={"help": "Accept code that asks for the machine's number of cores."}
+    )
+    untraced: bool = field(
+        default=False, metadata={"help": "Do not check the outside paths and system programs that jobs use."}
+    )
     conda: str | None = _text(
         "A file or folder for rules without conda:, or none for no environment.", "PATH"
     )

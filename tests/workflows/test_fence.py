@@ -11,7 +11,6 @@ from noria.workflows.files import fence
 from noria.workflows.files.listing import list_project
 from noria.workflows.files.misses import REPEATS_MAX, MissedPaths
 from noria.workflows.jail.orders import FOLDER
-from noria.workflows.jail.watches import notes_listings
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, project_with, snakemake
 
@@ -96,8 +95,7 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
     refused = {"deep": f"it looks into '{folder}/unnamed/deep'"}
     refused["private"] = "it uses 'own/large.bin'"
     refused["reads"] = f"it reads '{disk}/kit/bin/tool.conf'"
-    if notes_listings(str(disk)):
-        refused["search"] = f"it looks into '{folder}/unnamed'"
+    refused["search"] = f"it looks into '{folder}/unnamed'"
     options = *IN_JAIL, "--keep-going", "--config", f"disk={disk}"
     done = snakemake(folder, *ALIKE, *refused, "writes", "rereads", *options)
     for rule in ALIKE:
@@ -113,11 +111,14 @@ def test_outside_links_and_neighbours_are_as_on_this_machine(tmp_path, request, 
 
 
 LISTINGS = """
+    IMPORTS = "PYTHONPATH=$(dirname $PWD) python3 -c 'import csv;"
     LOOKS = {
         "parent": ([], "ls $(dirname $PWD)"),
         "accepted": ([], "ls $(dirname $(dirname $PWD))"),
         "home": ([], "cd; ls"),
-        "imports": ([], "PYTHONPATH=$(dirname $PWD) python3 -c 'import csv'"),
+        "imports": ([], IMPORTS + "import importlib.metadata as m; m.entry_points()'"),
+        "python": ([], IMPORTS + "import os; print(os.listdir(os.path.dirname(os.getcwd())))'"),
+        "beside": ([], IMPORTS + "'; ls $(dirname $PWD)"),
         "own": (config["far"], "ls -A | grep '^[.]'"),
         "far": (config["far"], "ls $(dirname $(dirname $(dirname $1)))"),
     }
@@ -134,8 +135,6 @@ LISTINGS = """
 @pytest.mark.parametrize("is_in_tmp", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_job_that_lists_a_folder_which_it_sees_only_in_part_fails(tmp_path, request, is_in_tmp):
     require_jail()
-    if not notes_listings(str(tmp_path)):
-        pytest.skip("this disk keeps no access times")
     other = Path(tempfile.mkdtemp(dir="/tmp"))
     request.addfinalizer(lambda: shutil.rmtree(other))
     folder = project_with(tmp_path, LISTINGS)
@@ -147,14 +146,12 @@ def test_a_job_that_lists_a_folder_which_it_sees_only_in_part_fails(tmp_path, re
     far.parent.mkdir(parents=True)
     far.touch()
     accepted = folder.parent.parent
-    refused = {"parent": folder.parent, "home": Path.home()}
+    refused = dict.fromkeys(["parent", "python", "beside"], folder.parent) | {"home": Path.home()}
     options = *IN_JAIL, "--keep-going", "--config", f"far={far}", "--noria-without", str(accepted)
     caches = {f"XDG_{name}_HOME": str(tmp_path / name) for name in ("CACHE", "STATE")}
     done = snakemake(folder, *refused, "accepted", "imports", "own", "far", *options, **caches)
     for rule, listed in refused.items():
         assert f"{rule} failed on Noria: it looks into '{listed}'" in done.stdout, done.stdout
-    assert f"imports has '{folder.parent}' on Python's search path" in done.stdout
-    assert done.stdout.count("on Python's search path") == 1
     results = {path.stem: path.read_text() for path in folder.glob("*.out")}
     assert results.keys() == {"accepted", "imports", "own", "far"}, done.stdout
     assert (results["own"], results["far"]) == (".snakemake\n", "b\n")

@@ -23,10 +23,9 @@ OUT_OF_MEMORY = MemoryLimitReached("", "run_job", Status.MEMORY_LIMIT, 0, "")
 
 def job_with(threads=1, **resources):
     rule = SimpleNamespace(resources=Resources.from_mapping(resources))
-    rule.expand_resources = lambda *_: resources
     dag = SimpleNamespace(workflow=SimpleNamespace(_cores=None))
     job = SimpleNamespace(name="a", jobid=1, rule=rule, dag=dag, threads=threads, resources=resources)
-    vars(job).update(is_group=lambda: False, wildcards_dict={}, input=[], attempt=1)
+    job.is_group = lambda: False
     return job
 
 
@@ -43,13 +42,20 @@ def limits_on(*sizes, payable=None, is_local=False):
         ({"mem_mb": 1024}, 16, GIB + RUNNER_BYTES),
         ({"mem_mb": 100 * 1024}, 8, 100 * GIB + RUNNER_BYTES),
         ({"mem_mb": 10**6}, 8, 256 * GIB),
-        ({"gpu": "1"}, 4, 8 * GIB),
+        ({"gpu": "1"}, 4, 16 * GIB),
     ],
 )
 def test_a_job_fits_one_of_the_machines(resources, cores, memory):
     limits, _ = limits_on(MachineSize(64, 24 * GIB), MachineSize(8, 256 * GIB), MachineSize(4, 16 * GIB, 1))
     options = limits.fit(job_with(16, **resources))
     assert (options["cores_per_call"], options["memory"]) == (cores, memory)
+
+
+def test_threads_that_share_cores_reserve_no_more_time():
+    limits, notices = limits_on(MachineSize(2, 64 * GIB))
+    job = job_with(16)
+    assert limits.fit(job) == {"cores_per_call": 2, "memory": 32 * GIB, "time_limit": HOUR, "gpus": 0}
+    assert "a runs its 16 threads on 2 cores" in notices["threads a"]
 
 
 def test_only_machines_with_the_labels_and_python_count_and_a_cluster_counts_by_its_machines():
@@ -145,11 +151,10 @@ def test_rules_for_a_large_cluster_run_on_this_machine(tmp_path, option):
     project = project_with(tmp_path, LARGE)
     done = snakemake(project, "--executor", "noria", "--noria-local", option, count)
     assert done.returncode == 0, done.stdout
-    cores = total_cores()
-    assert (project / "wide2").read_text() == f"{cores} {cores} {cores - 1} {cores * 10**7}\n"
-    assert (project / "piped").read_text() == f"{cores}\n{cores}\n"
+    assert (project / "wide2").read_text() == f"2000 2000 1999 {2000 * 10**7}\n"
+    assert (project / "piped").read_text() == "2000\n2000\n"
     assert (project / "written").read_text() == "512 120\n"
-    assert done.stdout.count("instead of 2000, since") == 3 + (option == "--cores")
+    assert done.stdout.count(f"its 2,000 threads on {total_cores()} core") == 3 + (option == "--cores")
     assert done.stdout.count("noria: wide states") == 1
     assert done.stdout.count("noria: wide gets a time limit") == 1
 

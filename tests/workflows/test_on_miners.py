@@ -25,7 +25,7 @@ SNAKEFILE = """
         output: temp("out/{name}.txt")
         threads: 16
         resources: mem_mb=10**8, runtime="30d"
-        shell: "test {threads} = 1; (tr a-z A-Z < {input}; ls data | wc -l) > {output}"
+        shell: "test {threads} = 16; (tr a-z A-Z < {input}; ls data | wc -l) > {output}"
     rule linked:
         input: "link"
         output: "linked.txt"
@@ -67,7 +67,7 @@ def test_rules_run_on_a_miner_and_a_failed_ones_log_returns(laptop: Laptop):
     assert "fails failed on Noria: its command exited with status 1" in done.stdout, done.stdout
     assert Path("joined.txt").read_text() == JOINED
     assert Path("linked.txt").read_text() == f"{far}/reference\n{far}/reference.index\n"
-    assert done.stdout.count("upper gets 1 thread instead of 16") == 1
+    assert done.stdout.count("upper runs its 16 threads on 1 core") == 1
     assert Path("fails.log").read_text() == "the reason\n"
 
 

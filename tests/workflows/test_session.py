@@ -17,13 +17,15 @@ RULES = """
     rule counts:
         output: "counts"
         shell: "env | grep -E '^(MC_CORES|(NUMBA|OMP)_NUM_THREADS)=' | sort > {output}"
+    rule asks:
+        output: "asks"
+        shell: "python3 -c 'import os; print(os.cpu_count())' > {output}"
     rule configured:
         output: "configured"
         shell: "python3 configured.py > {output}"
 """
 FILES = {
     "seeded.py": 'import importlib, os\nKEY = "LAB_SEED"\n'
-    "os.cpu_count()\n"
     'print(os.getenv(KEY), importlib.import_module("lab").X)',
     "configured.py": 'from pathlib import Path\nprint((Path.home() / ".config" / "lab.ini").read_text())',
     "../modules/lab/__init__.py": "X = 7",
@@ -38,21 +40,22 @@ def test_variables_and_loose_modules_travel_but_settings_are_named(tmp_path):
     folder = project_with(tmp_path, RULES, FILES)
     session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "modules"), "HOME": str(tmp_path / "home")}
     session |= {"TZ": "Asia/Tokyo", "NUMBA_NUM_THREADS": "5", "OMP_NUM_THREADS": "5"}
-    done = snakemake(folder, "inherits", "counts", "configured", *IN_JAIL, "--keep-going", **session)
+    done = snakemake(folder, "inherits", "counts", "configured", "asks", *IN_JAIL, "--keep-going", **session)
     assert (folder / "inherits").exists(), done.stdout
     assert (folder / "inherits").read_text() == "3 7\ninline\n"
     assert (folder / "counts").read_text() == "NUMBA_NUM_THREADS=5\nOMP_NUM_THREADS=1\n"
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
-    assert "inherits asks for the number of cores with 'cpu_count'" in done.stdout
-    assert "configured asks" not in done.stdout
+    assert "cannot run asks: its code asks for the number of cores with cpu_count" in done.stdout
     assert "SandboxWarning" not in done.stdout
     assert "runs again" not in done.stdout
+    done = snakemake(folder, "asks", *IN_JAIL, "--noria-any-cores")
+    assert done.returncode == 0, done.stdout
 
 
 def _session_of(tmp_path, monkeypatch, files, text=""):
     """Return what a job gets that runs `text` and the first of some files. A rule writes ``made.py``."""
     monkeypatch.chdir(project_with(tmp_path, "", files))
-    session = UserSession(SimpleNamespace(included=[]), (), (), lambda name: name == "made.py")
+    session = UserSession(SimpleNamespace(included=[]), (), lambda name: name == "made.py")
     return session.of_job([text], list(map(Path, files))[:1], ())
 
 

@@ -112,7 +112,7 @@ def test_the_details_of_undeclared_files_return_or_fail_their_job(tmp_path):
     )
     head = subprocess.check_output(commit, shell=True, cwd=folder, text=True, timeout=60)
     words = "looks", "odd", "reads_here", "explains", "--keep-going", "--cores", "2", "--noria-files", ".git"
-    done = snakemake(folder, *words, *IN_JAIL)
+    done = snakemake(folder, *words, *IN_JAIL, "--noria-without=~/.gitconfig,~/.config/git")
     assert (folder / "out/seen").exists(), done.stdout
     assert (folder / "out/seen").read_text() == f"out/old\nout/tree/old\nlate\n1\n2\n2\n{head}"
     assert [(folder / name).stat().st_mode & 0o777 for name in ("out/private", "out/old")] == [0o700, 0o444]

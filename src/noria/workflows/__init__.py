@@ -10,7 +10,8 @@ only in a group. A *stand-in* is a file in the jail with the name, size and time
 Flow: `executor` takes a job from Snakemake's scheduler, and `calls` plans its call. For that, `steps` and
 `scripts` turn its rules into commands, `limits` fits it to the machines, and the packages `files` and
 `software` choose what it gets. The package `jail` runs it. A job that has missed something runs again with
-that. The outputs return, `results` restores their details, and Snakemake checks them as after a local job.
+that, and `differences` fails one that has used anything else outside the project. The outputs return,
+`results` restores their details, and Snakemake checks them as after a local job.
 
 Invariants:
 

@@ -7,20 +7,21 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from snakemake.io import is_flagged
 
 from noria.native.calls import KEPT_PATHS_MAX
 from noria.native.client.conda.option import CondaLocks
 from noria.native.jail.folder import DETOUR, TOP
+from noria.native.jail.tracer import ADDRESS
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.choice import ChosenFiles, FileChooser
 from noria.workflows.files.inputs import named_paths, normal_name
 from noria.workflows.files.listing import STATE
 from noria.workflows.files.undeclared import UndeclaredFiles
 from noria.workflows.jail.orders import JobOrder
-from noria.workflows.limits import layers_of
+from noria.workflows.limits import layers_of, members_of
 from noria.workflows.software.activated import JobEnvironment
 from noria.workflows.software.carried import CarriedPackages, LocalPackage, pack
 from noria.workflows.software.created import own_environment
@@ -31,30 +32,30 @@ from noria.workflows.software.session import UserSession
 from noria.workflows.software.variables import refuse_tokens
 from noria.workflows.steps import COUNT_VARIABLES, THREAD_VARIABLES, output_name, plan_step
 
+OTHER_CORES: Final = (
+    "its code asks for the number of cores with {names}, which gives another number on a miner: use the "
+    "rule's threads instead. Parallel random numbers depend on it; if no result does, pass --noria-any-cores"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class JobCall:
     """The `options` of a job's view, its `order`, its `files`, and the `carried` packages among these.
 
-    `core_queries` is as in its `JobSession`.
+    `prefix` is the folder in which this machine has its conda environment, if any.
     """
 
     options: dict[str, Any]
     order: JobOrder
     files: ChosenFiles
     carried: list[CarriedPackages]
-    core_queries: list[str]
+    prefix: Path | None
 
     @property
     def first_product(self) -> str:
         """The path by which later runs know this job."""
         products = (name for layer in self.order["layers"] for step in layer for name in step["products"])
         return next(products, self.order["side_folder"])
-
-
-def members_of(job: Any) -> list[Any]:
-    """Return the jobs of a group in the order of their steps, or a single job alone."""
-    return [one for layer in layers_of(job) for one in layer]
 
 
 class CallPlanner:
@@ -78,7 +79,7 @@ class CallPlanner:
         self._subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=self._subdir, is_user_base=False))
         self.chooser = FileChooser(dag, shared, without, undeclared)
-        self._session = UserSession(dag.workflow, declared, without, self.chooser.files.is_written)
+        self._session = UserSession(dag.workflow, declared, self.chooser.files.is_written)
 
     def plan(
         self,
@@ -133,6 +134,8 @@ class CallPlanner:
         session = self._session.of_job(
             [each.code for each in planned.values()], [*map(Path, named.code)], given
         )
+        if session.core_queries and not self._settings.any_cores:
+            raise RuleRefused(OTHER_CORES.format(names=", ".join(session.core_queries)))
         is_python = any(each.is_python for each in planned.values())
         # As in Snakemake, a rule's own environment hides PYTHONPATH from commands.
         if is_python or not stated:
@@ -154,7 +157,7 @@ class CallPlanner:
             side_folder=side_folder,
             home=str(Path.home()),
             real_home=str(Path.home().resolve()),
-            settings=session.settings,
+            tracer="" if self._settings.untraced else ADDRESS,
             variables=session.variables,
             python_path=[] if stated else list(map(str, self._session.python_path)),
             programs=self._programs.of_job(environment and environment.prefix, is_stated=bool(stated)),
@@ -176,7 +179,7 @@ class CallPlanner:
             "outputs": [*map(output_name, outputs), *logs, f"{side_folder}/"],
             "keep_on_failure": logs[:KEPT_PATHS_MAX],
         }
-        return JobCall(options, order, files, carried, session.core_queries)
+        return JobCall(options, order, files, carried, environment.prefix if environment else None)
 
 
 def _needs_own_packages(

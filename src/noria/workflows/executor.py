@@ -23,9 +23,11 @@ from noria.native.jail.worker import LOST
 from noria.primitives.errors import Error
 from noria.primitives.voice import Once, show
 from noria.work.results.decode import printable
-from noria.workflows.calls import CallPlanner, JobCall, members_of
+from noria.workflows.calls import CallPlanner, JobCall
+from noria.workflows.differences import MachineDifferences
 from noria.workflows.errors import RuleRefused
-from noria.workflows.files.fence import searched_ways, with_contents
+from noria.workflows.files.absences import NOT_KEPT
+from noria.workflows.files.fence import with_contents
 from noria.workflows.files.inputs import normal_name
 from noria.workflows.files.misses import missed_by, report_of
 from noria.workflows.files.side_files import SideFiles, note_scratch
@@ -33,7 +35,7 @@ from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 from noria.workflows.jail.changes import UNDECLARED_MAX
 from noria.workflows.jail.guest import run_job, some
 from noria.workflows.jail.orders import JobReport
-from noria.workflows.limits import JobLimits
+from noria.workflows.limits import JobLimits, members_of
 from noria.workflows.opening import OpenRun, listed, open_run
 from noria.workflows.results import (
     NO_MODULE,
@@ -53,7 +55,6 @@ from noria.workflows.software.environments import (
 )
 from noria.workflows.software.reruns import common_hash, record_common
 from noria.workflows.software.settings import locale_variables
-from noria.workflows.software.unsent_modules import unsent_reason
 
 ON_THIS_MACHINE: Final = frozenset(
     {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.PERSISTENCE, SharedFSUsage.STORAGE_LOCAL_COPIES}
@@ -70,10 +71,6 @@ GUESSED: Final = "{rule} may read these undeclared paths, so its machine gets th
 SOURCES: Final = "every job gets the project's small source files: {names}"
 CARRIED: Final = "no index gives miners your {names}, so jobs get the files of your installation"
 VARIABLES: Final = "jobs get these of your variables: {names}"
-OTHER_CORES: Final = (
-    "{rule} asks for the number of cores with {names}, which may give another number than on this machine. "
-    "If a result depends on it, as parallel random numbers do, use the rule's threads instead"
-)
 ACTIVATED: Final = (
     "a job lacks your {names}, so rules that miss it run again with the packages of {prefix}. Pass "
     "--noria-conda {prefix} to give them to all rules from the start, or --noria-without {prefix}/bin to "
@@ -100,17 +97,9 @@ DISCARDED: Final = (
     "{rule} leaves {names} in its machine's scratch space, so that does not return. If a later rule needs "
     "it, declare it as an output"
 )
-NOT_KEPT: Final = (
-    "it uses {names}, which an earlier job has left in its machine's scratch space: declare that as an "
-    "output. If jobs can miss it, as they can a cache, name it in --noria-without"
-)
 IN_THE_WAY: Final = (
     "An earlier job has left {names} in its scratch space, so later jobs see that too. To hide it from "
     "them, name it in --noria-without"
-)
-PARTLY_SHOWN: Final = (
-    "{rule} has {names} on Python's search path, but sees only part of that. If it also lists the folder "
-    "itself, it misses files: add those to its input. If not, name the folder in --noria-without"
 )
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
@@ -142,8 +131,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         self._without = {
             normal_name(Path(name).expanduser()) for name in listed(workflow.executor_settings.without)
         }
-        self._missable = with_contents(self._without)
-        self._undeclared = UndeclaredFiles(self._missable)
+        self._undeclared = UndeclaredFiles(with_contents(self._without))
+        self._differences = MachineDifferences(self._without, self._undeclared)
         self._planner = CallPlanner(self.dag, declared, shared, self._without, self._undeclared)
         self._run: OpenRun | None = None
         # The scheduler's lock may be held for long, and must not stop the thread that serves the miners.
@@ -154,14 +143,6 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
             lambda: self._opened().executor, self._warn_once, is_local=workflow.executor_settings.local
         )
         self._guessed = set(self._planner.chooser.sources.unchanged())
-
-    def run_job_pre(self, job: Any) -> None:
-        """Log a job with the threads that it gets."""
-        self._opened()
-        # `run_job` meets the same error, and fails only this job.
-        with suppress(Exception):
-            self._limits.fit(job)
-        super().run_job_pre(job)
 
     def run_job(self, job: Any) -> None:
         """Start a job, or report why it cannot run."""
@@ -294,7 +275,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if shown := [line for line in lines if line and not line.startswith(LOST)]:
             show("\n".join(shown))
         if error is not None:
-            reason = f"{info.job.name} failed on Noria: {self._reason_of(error)}"
+            reason = f"{info.job.name} failed on Noria: {self._reason_of(call, error)}"
             hints += self._obstacles(call, [*lines, *ends])
             note_scratch(self._undeclared, report_of(error)["scratch"], call.first_product)
             self._fail(info, "\n".join([reason, *ends, *side_logs(error, members), *hints]))
@@ -316,9 +297,9 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         met = [key_of(name) for name in shown if f"/{Path(name).name}" in text]
         return [IN_THE_WAY.format(names=some(met))] if met else []
 
-    def _reason_of(self, error: BaseException) -> str:
+    def _reason_of(self, call: JobCall, error: BaseException) -> str:
         """Say why a call has failed, and whether an earlier job has written the files that it has missed."""
-        if unsent := unsent_reason(report_of(error)["lookups"], self._missable):
+        if unsent := self._differences.of_failure(call, error):
             return f"{unsent}. Without it, {reason_of(error)}"
         lost = list(filter(self._undeclared.holds, missed_by(error)["files"]))
         if left := list(filter(self._undeclared.is_scratch, lost)):
@@ -329,9 +310,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         """Apply the report of a job whose outputs have arrived."""
         if len(report["changes"]) > UNDECLARED_MAX:
             raise RuleRefused("its miner reports more changes than a job can make: run it again")
-        if unsent := unsent_reason(report["lookups"], self._missable):
+        if unsent := self._differences.of_success(call, report):
             raise RuleRefused(unsent)
-        self._warn_of(job.name, {PARTLY_SHOWN: searched_ways(call.order["ways"], report["lookups"])})
         members = members_of(job)
         returned = self._take_side_files(job.name, call, report)
         restore_details(members, call.files.sent | returned, report)
@@ -358,8 +338,7 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         return files.returned
 
     def _announce(self, job: Any, call: JobCall) -> None:
-        """Name, once, all that leaves this machine without being declared, and what may differ elsewhere."""
-        self._warn_of(job.name, {OTHER_CORES: call.core_queries})
+        """Name, once, all that leaves this machine without being declared."""
         if names := ", ".join(map(repr, sorted(call.files.guessed - self._guessed))):
             self._guessed |= call.files.guessed
             self.logger.warning(f"noria: {GUESSED.format(rule=job.name, names=names)}")

@@ -1,7 +1,7 @@
-"""Fits a job's threads and resources to the machines, and turns them into the limits of its call.
+"""Turns a job's threads and resources into the limits of a call that fits the machines.
 
-A local run lowers threads to its cores, and enforces nothing else. So threads are lowered here too, and a
-job never asks for more than a machine has. Its command still sees the memory and time that the rule states.
+A job never asks for more than a machine has, but its command sees the threads, memory and time that Snakemake
+has given it. Parallel random numbers depend on the threads, so these must not depend on who is awake.
 
 A miner may lie about its size. A call pays for cores and time, and only the rule's own numbers raise their
 product. So a lie about memory costs most: it causes at most `REPEATS_MAX` repeats of a job.
@@ -13,7 +13,6 @@ import inspect
 import math
 from collections.abc import Callable
 from contextlib import suppress
-from copy import copy
 from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
@@ -45,9 +44,9 @@ REPEATS_MAX: Final = 6
 CORE_SECONDS_MAX: Final = NATIVE_FUEL_MAX // FUEL_PER_CORE_SECOND
 UNKNOWN_SIZE: Final = MachineSize(CORES_MAX, 2**53)
 """Without any offer nothing is lowered, and the call itself waits or says why no miner takes it."""
-FEWER_THREADS: Final = (
-    "{rule} gets {threads} instead of {wanted}, since no machine that suits it has more. Results that depend "
-    "on the number of threads, such as parallel random numbers, will differ"
+SHARED_CORES: Final = (
+    "{rule} runs its {threads:,} threads on {cores}, since no machine that suits it has more. If its results "
+    "do not depend on their number, --max-threads {count} saves memory and time"
 )
 LESS_MEMORY: Final = (
     "{rule} states {wanted:,} MB of memory, but gets the {size:,} MB of the largest machine. Its command "
@@ -86,17 +85,18 @@ class JobLimits:
         """The least memory for the jobs of each rule that has run out of it."""
 
     def fit(self, job: Any) -> dict[str, Any]:
-        """Lower a job's threads, and return the options that limit its call, or raise `RuleRefused`."""
+        """Return the options that limit a job's call, or raise `RuleRefused`."""
         layers = layers_of(job)
         sizes = self._opened()._machine_sizes() or [UNKNOWN_SIZE]
         gpus = _peak(layers, _gpus)
         sizes = [size for size in sizes if size.gpus >= gpus] or sizes
-        # The memory may depend on the threads, so they are lowered before it can choose among the machines.
-        self._lower_threads(layers, max(size.cores for size in sizes))
         machine = max(sizes, key=lambda size: self._merit(job, size))
-        self._lower_threads(layers, machine.cores)
         # The members of a group or pipe share the cores, if they have more threads than those.
         cores = min(max(_peak(layers, _threads), 1), machine.cores, job.dag.workflow._cores or CORES_MAX)
+        for one in (one for one in members_of(job) if one.threads > cores):
+            text = count_of(cores, "core")
+            notice = SHARED_CORES.format(rule=one.name, threads=one.threads, cores=text, count=cores)
+            self._warn_once(f"threads {one.name}", notice)
         return {
             "cores_per_call": cores,
             "memory": self._memory_bytes(job, cores, machine, max(size.memory_bytes for size in sizes)),
@@ -122,7 +122,7 @@ class JobLimits:
         return True
 
     def _merit(self, job: Any, size: MachineSize) -> tuple[int, ...]:
-        """Rank a machine for a job. Memory and time come first, because fewer threads only make it slower."""
+        """Rank a machine for a job. Memory and time come first, because fewer cores only make it slower."""
         layers = layers_of(job)
         stated_bytes = _peak(layers, _stated_bytes)
         needed_bytes = max(stated_bytes and stated_bytes + RUNNER_BYTES, self._learned_bytes.get(job.name, 0))
@@ -134,27 +134,14 @@ class JobLimits:
             size.memory_bytes,
         )
 
-    def _lower_threads(self, layers: list[list[Any]], cores: int) -> None:
-        for job in (one for layer in layers for one in layer if one.threads > cores):
-            notice = FEWER_THREADS.format(
-                rule=job.name, threads=count_of(cores, "thread"), wanted=job.threads
-            )
-            self._warn_once(f"threads {job.name}", notice)
-            # ``max_threads`` would also reach other jobs, which Snakemake evaluates in another thread.
-            rule = copy(job.rule)
-            rule.resources = Resources(dict(job.rule.resources))
-            rule.resources["_cores"] = cores
-            job._resources = rule.expand_resources(job.wildcards_dict, job.input, job.attempt, {"tmpdir"})
-            job._params = None
-
     def _memory_bytes(self, job: Any, cores: int, machine: MachineSize, most_bytes: int) -> int:
         layers = layers_of(job)
         is_stated = all(_stated_bytes(one) for layer in layers for one in layer)
         wanted_bytes = _peak(layers, _seen_bytes) + RUNNER_BYTES
         if not is_stated:
-            wanted_bytes = max(
-                wanted_bytes, cores * MEMORY_BYTES_PER_CORE, self._learned_bytes.get(job.name, 0)
-            )
+            # Threads that share a core need their memory all the same.
+            default_bytes = max(cores, *map(_threads, members_of(job))) * MEMORY_BYTES_PER_CORE
+            wanted_bytes = max(wanted_bytes, default_bytes, self._learned_bytes.get(job.name, 0))
         given_bytes = min(wanted_bytes, machine.memory_bytes)
         if (stated_bytes := _peak(layers, _stated_bytes)) > given_bytes:
             notice = LESS_MEMORY.format(rule=job.name, wanted=stated_bytes >> 20, size=given_bytes >> 20)
@@ -191,6 +178,11 @@ class JobLimits:
 def layers_of(job: Any) -> list[list[Any]]:
     """Return the jobs of a group, or a single job alone. Those of a layer run at the same time."""
     return [list(layer) for layer in job.toposorted] if job.is_group() else [[job]]
+
+
+def members_of(job: Any) -> list[Any]:
+    """Return the jobs of a group in the order of their steps, or a single job alone."""
+    return [one for layer in layers_of(job) for one in layer]
 
 
 @cache
@@ -247,10 +239,10 @@ def _stated_bytes(job: Any) -> int:
 
 
 def _stated_seconds(layers: list[list[Any]], cores: int) -> int:
-    """Return the time for all layers. One with more threads than `cores` takes that many times as long."""
+    """Return the time for all layers. Members that cannot all have their `cores` take turns."""
     seconds = 0
     for layer in layers:
-        turns = max(math.ceil(sum(map(_threads, layer)) / cores), 1)
+        turns = max(math.ceil(sum(min(_threads(job), cores) for job in layer) / cores), 1)
         seconds += turns * max(60 * _number(job, "runtime") or SECONDS for job in layer)
     return seconds
 

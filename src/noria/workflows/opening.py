@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from noria.native.calls import TRACER_VARIABLE
 from noria.native.client.executor import NativeExecutor
 from noria.primitives.errors import InvalidOption
 from noria.workflows.errors import RuleRefused
@@ -72,12 +73,13 @@ def _open_in(workflow: Any, secrets: dict[str, str], environment: JobEnvironment
 def _open(workflow: Any, secrets: dict[str, str], common: JobEnvironment | None) -> OpenRun:
     settings = workflow.executor_settings
     packages = imported_packages(workflow, listed(settings.packages), common)
+    variables = {name: value for name, value in locale_variables().items() if name not in secrets}
     options: dict[str, Any] = {
         # Only a view takes hidden paths.
         "files": [name for name in listed(settings.files) if not is_hidden(normal_name(name))],
         "packages": packages.installed,
         "connect": listed(settings.connect) or None,
-        "env": {name: value for name, value in locale_variables().items() if name not in secrets},
+        "env": variables if settings.untraced else variables | {TRACER_VARIABLE: "1"},
         "secrets": secrets,
         "mirror": True,
         "logs": False,

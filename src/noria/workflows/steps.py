@@ -94,6 +94,7 @@ def plan_step(job: Any) -> PlannedStep:
         env=_variables(job.threads, arguments["resources"].tmpdir),
         products=[*map(normal_name, job.output), *logs],
         logs=logs,
+        folders=[normal_name(file) for file in job.output if file.is_directory],
         touched=[*(output_name(one) for one in job.output if is_flagged(one, "touch")), *logs],
         pipes=[normal_name(file) for file in job.output if is_flagged(file, "pipe")],
         shadow=shadow,

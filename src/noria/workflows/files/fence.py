@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import stat
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping, Set
+from collections.abc import Collection, Iterable, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -74,17 +74,6 @@ def ways_to(paths: Iterable[str], listed: Set[str], without: Collection[str]) ->
     folders -= set(SHARED_FOLDERS) - {project.parent}
     names = {str(one) for one in folders if not one.is_relative_to(project)}
     return {name: name in listed for name in sorted(names.difference(map(os.path.realpath, without)))}
-
-
-def searched_ways(ways: Mapping[str, bool], lookups: Iterable[str]) -> list[str]:
-    """Return those `ways` that a job sees only in part, and in which its Python has looked for modules.
-
-    Python lists such a folder, so a jail cannot tell whether the job has listed it too.
-    """
-    searched = {os.path.dirname(path.removesuffix("/")) for path in lookups}  # noqa: PTH120
-    if str(Path.home()) in searched:
-        searched.add(str(Path.home().resolve()))
-    return [name for name, is_listed in ways.items() if name in searched and not is_listed]
 
 
 def with_contents(without: Iterable[str]) -> set[str]:

@@ -111,6 +111,12 @@ def is_hidden(name: str) -> bool:
     return any(part.startswith(".") and part != ".." for part in name.split("/"))
 
 
+def is_plain_path(path: str) -> bool:
+    """Return whether a path from a miner is absolute, normal and short."""
+    is_normal = path == "/" + os.path.normpath(path).lstrip("/") and path != "/"
+    return is_normal and path.isprintable() and len(path) <= PATH_LENGTH_MAX
+
+
 def words_of(command: str) -> set[str]:
     """Return what may be a path in a shell's text."""
     command = command.replace("${HOME}", "$HOME")

@@ -33,7 +33,7 @@ from noria.workflows.files.undeclared import (
     key_of,
     real_key_of,
 )
-from noria.workflows.jail.orders import FOLDER, REMOVED, Change, JobReport, Listed
+from noria.workflows.jail.orders import FOLDER, HIDDEN_SCRATCH, REMOVED, Change, JobReport, Listed
 from noria.workflows.jail.scratch import LEFT_MAX
 from noria.workflows.results import restore_mode, restore_time
 
@@ -202,8 +202,10 @@ def note_scratch(record: UndeclaredFiles, left: list[Change], product: str) -> l
     """Record what the job with this `product` has `left` in its scratch space, and return the files."""
     now = time.time_ns()
     new = {}
-    for name, size, mode, _ in filter(_is_plausible, left[:LEFT_MAX]):
-        if key_of(name).startswith("/"):
+    # A job reports this many plain paths, and as many hidden ones.
+    for name, size, mode, text in left[: 2 * LEFT_MAX]:
+        is_plausible = _is_plausible((name, 0 if size == HIDDEN_SCRATCH else size, mode, text))
+        if is_plausible and key_of(name).startswith("/"):
             earlier = record.get(name)
             owner = SHARED if earlier and earlier.product not in ("", product) else product
             new[key_of(name)] = ChangeRecord(size, now, mode & 0o777, product=owner)

@@ -17,7 +17,7 @@ from noria.client.files.outside import script_name
 from noria.primitives.disk.files import write_atomically
 from noria.workflows.files.inputs import normal_name
 from noria.workflows.files.listing import STATE, ProjectListing
-from noria.workflows.jail.orders import FOLDER, REMOVED
+from noria.workflows.jail.orders import FOLDER, HIDDEN_SCRATCH, REMOVED
 
 RECORDS_MAX: Final = 100_000
 SCRATCH_MAX: Final = 1000
@@ -110,7 +110,7 @@ class UndeclaredFiles:
 
     def _holds(self, name: str) -> bool:
         record = self.get(name)
-        if record is None or record.size in (RETURNED, REMODED):
+        if record is None or record.size in (RETURNED, REMODED, HIDDEN_SCRATCH):
             return False
         if record.product and f"{key_of(name)}/".startswith(self._without):
             return False
@@ -124,6 +124,16 @@ class UndeclaredFiles:
         """Return whether a job has left a path in its scratch space."""
         record = self.get(name)
         return record is not None and bool(record.product)
+
+    def is_hidden_scratch(self, name: str) -> bool:
+        """Return whether a job has left a path in its scratch space that later jobs are not shown."""
+        record = self.get(name)
+        return record is not None and record.size == HIDDEN_SCRATCH
+
+    def is_removed(self, name: str) -> bool:
+        """Return whether a job has removed a path that this machine still has."""
+        record = self.get(name)
+        return record is not None and record.size == REMOVED and self._holds(name)
 
     def outdated(self, paths: Set[str]) -> list[str]:
         """Return this machine's files at or below the `paths` that a job has since changed or removed."""

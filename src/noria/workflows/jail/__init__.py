@@ -7,8 +7,8 @@ stand-ins around the job's outside paths.
 
 Flow: `guest` gets one of the `orders`. It lays the project's `links`, and `stand_ins` for its files and for
 the user's `programs`. It runs the steps in their `environment`, if need be in their `shadows`. It then checks
-the results for `false_paths`, and reports the undeclared `changes`, Python's vain `lookups`, and what is left
-in the `scratch` space.
+the results for `false_paths`, and reports the undeclared `changes`, Python's vain `lookups`, the `traces` of
+all programs outside the project, and what is left in the `scratch` space.
 
 Invariants:
 

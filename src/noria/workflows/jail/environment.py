@@ -31,6 +31,7 @@ def shared_variables(order: JobOrder) -> dict[str, str]:
     variables.pop("PYTHONHASHSEED", None)
     # Without this, R's mclapply starts two processes on any machine. Its random numbers depend on how many.
     variables.pop("MC_CORES", None)
+    variables.pop("NORIA_TRACER", None)
     # Without a zone, R looks for the machine's, and warns.
     variables = {"TZ": "UTC"} | order["variables"] | variables
     python = shutil.which("python", path=f"{variables['CONDA_PREFIX']}/bin") if order["has_conda"] else None

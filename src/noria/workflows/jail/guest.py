@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable
 from contextlib import chdir, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -20,12 +21,22 @@ from noria.workflows.jail.changes import changes_of, digests_of, grown, pack_cha
 from noria.workflows.jail.environment import NOT_FOUND, shared_variables
 from noria.workflows.jail.false_paths import with_false_paths
 from noria.workflows.jail.links import OUTSIDE, ProjectLinks, is_outside, moved_folders, users_text
-from noria.workflows.jail.lookups import noted_lookups, observe_imports
-from noria.workflows.jail.orders import PRIVATE, STATE, JobOrder, JobReport, Measure, Missed, RuleStep
+from noria.workflows.jail.lookups import noted_listings, noted_lookups, observe_imports
+from noria.workflows.jail.orders import (
+    PRIVATE,
+    STATE,
+    FailureReport,
+    JobOrder,
+    JobReport,
+    Measure,
+    Missed,
+    RuleStep,
+)
 from noria.workflows.jail.programs import found_programs, lay_programs
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.shadows import unshadow, working_folder
 from noria.workflows.jail.stand_ins import StandIns
+from noria.workflows.jail.traces import JobTrace, listed_places, started_builds
 from noria.workflows.jail.ways import partial_folders
 
 CLOCKED: Final = "/dev/shm"
@@ -62,10 +73,6 @@ ENTERED: Final = (
     "it looks into {names}, which jobs do not get: add what it needs there to the rule's input, or make the "
     "rule local. If that does not matter, name the folder in --noria-without"
 )
-SETTINGS: Final = (
-    "it reads your settings in {names}, which jobs do not get: move what matters into the rule, and name the "
-    "file in --noria-without"
-)
 MOVED: Final = (
     "it shows the real path of a file outside the project (see {names}), which differs on its machine: make "
     "the rule local. If that text does not matter, declare the file as a log, or pass --noria-any-paths"
@@ -99,20 +106,27 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
         _put_back(name, path)
     _check_machine(order)
     scratch = ScratchSpace(order["home"], os.readlink(order["mount"]))
+    trace = JobTrace(order["tracer"], order["home"])
     umask = os.umask(order["umask"])
     try:
         scratch.prepare(order["real_home"])
-        return _run_in_project(order, steps, scratch)
+        return _run_in_project(order, steps, scratch, trace)
     except RuntimeError as error:
         # On the user's machine, a failed job's scratch files would stay too.
         with suppress(OSError):
-            vars(error).update(scratch=scratch.left(), lookups=noted_lookups(order["home"]))
+            vars(error).update(_searches(order, scratch, trace))
         raise
     finally:
         os.umask(umask)
 
 
-def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpace) -> JobReport:
+def _searches(order: JobOrder, scratch: ScratchSpace, trace: JobTrace) -> FailureReport:
+    return {"scratch": scratch.left(), "lookups": noted_lookups(order["home"]), "absent": trace.absent}
+
+
+def _run_in_project(
+    order: JobOrder, steps: list[RuleStep], scratch: ScratchSpace, trace: JobTrace
+) -> JobReport:
     products = [name for step in steps for name in step["products"]]
     links = ProjectLinks(order["links"], order["outside_links"], os.readlink(order["mount"]), order["detour"])
     new_links: list[str] = []
@@ -125,7 +139,7 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
         led = set(filter(os.path.islink, products))
         links.lay()
         scratch.link_home(order["real_home"])
-        report = _run_among_links(order, steps, links, scratch, led)
+        report = _run_among_links(order, steps, links, scratch, trace, led)
         new_links = list(report["links"])
     finally:
         links.undo(products, new_links)
@@ -135,7 +149,12 @@ def _run_in_project(order: JobOrder, steps: list[RuleStep], scratch: ScratchSpac
 
 
 def _run_among_links(
-    order: JobOrder, steps: list[RuleStep], links: ProjectLinks, scratch: ScratchSpace, led: set[str]
+    order: JobOrder,
+    steps: list[RuleStep],
+    links: ProjectLinks,
+    scratch: ScratchSpace,
+    trace: JobTrace,
+    led: set[str],
 ) -> JobReport:
     products = [name for step in steps for name in step["products"]]
     texts = [text for step in steps for text in step["commands"]]
@@ -155,11 +174,12 @@ def _run_among_links(
     stand_ins = StandIns(CLOCKED, STATE)
     try:
         names_of = _lay_stand_ins(order, stand_ins, links, scratch)
-        observe_imports(base, lacks_user_site=order["lacks_user_site"])
-        for place, name in watched.items():
-            stand_ins.watch_listings(place, name)
+        observe_imports(base, [*watched, *watched.values()], lacks_user_site=order["lacks_user_site"])
         began_ns = os.stat(NOT_FOUND).st_mtime_ns
-        measures = _run_watched(order, base, stand_ins, names_of)
+        with trace.following(_own_places(steps), [*sent, *products, *stand_ins.laid]):
+            miss = partial(_miss, order, stand_ins, names_of, watched)
+            # On a disk that cannot tell, the job must be repeated in any case.
+            measures = _run_watched([] if stand_ins.entered() else order["layers"], base, trace, miss)
         removed, remoded = stand_ins.altered()
         made = statuses(name for name in products if name not in led)
         new_links = {name: users_text(name) for name, one in made.items() if stat.S_ISLNK(one.st_mode)}
@@ -179,8 +199,8 @@ def _run_among_links(
     return {
         "measures": measures,
         "changes": [(spelled(name), size, mode, text) for name, size, mode, text in changes],
-        "scratch": scratch.left(),
-        "lookups": noted_lookups(order["home"]),
+        **_searches(order, scratch, trace),
+        "builds": started_builds(),
         "appended": [spelled(name) for name in appended],
         "remoded": dict(zip(names_of(remoded), remoded.values(), strict=True)),
         "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},
@@ -189,14 +209,20 @@ def _run_among_links(
     }
 
 
+def _own_places(steps: list[RuleStep]) -> set[str]:
+    """Return the outside folders that are the steps' alone, so that they may look there for anything."""
+    outputs = (name for step in steps for name in step["folders"])
+    scratch = (step["env"]["TMPDIR"] for step in steps)
+    return set(map(os.path.realpath, [*outputs, *scratch])) - {"/tmp"}
+
+
 def _lay_stand_ins(
     order: JobOrder, stand_ins: StandIns, links: ProjectLinks, scratch: ScratchSpace
 ) -> Naming:
     at_home = scratch.home_rows(order["listing"])
     placed = links.placed(order["listing"], order["fence"])
-    settings = [(os.path.expanduser(name), size, 0o600, 0) for name, size in order["settings"].items()]
     growing = [*order["growing"], *(place for place, size, _, _ in at_home if size > 0)]
-    stand_ins.lay(placed + at_home + settings, growing)
+    stand_ins.lay(placed + at_home, growing)
     scratch.watch()
     # Of two rows with one place, the first has made the stand-in.
     names: dict[str, str] = {}
@@ -206,31 +232,33 @@ def _lay_stand_ins(
 
 
 def _run_watched(
-    order: JobOrder, base: dict[str, str], stand_ins: StandIns, names_of: Naming
+    layers: list[list[RuleStep]],
+    base: dict[str, str],
+    trace: JobTrace,
+    miss: Callable[[], RuntimeError | None],
 ) -> list[list[Measure]]:
     """Run the steps. One that has missed something often fails, and that is then the true reason."""
     earlier = _processes()
     try:
-        # On a disk that cannot tell, the job must be repeated in any case.
-        layers = [] if stand_ins.entered() else order["layers"]
-        measures = [each for layer in layers for each in _run_layer(layer, base)]
+        measures = [each for layer in layers for each in _run_layer(layer, base, trace)]
         _await_background(earlier)
     except (RuntimeError, OSError) as error:
-        if miss := _miss(order, stand_ins, names_of):
-            raise miss from error
+        if reason := miss():
+            raise reason from error
         raise
-    if miss := _miss(order, stand_ins, names_of):
-        raise miss
+    if reason := miss():
+        raise reason
     return measures
 
 
-def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeError | None:
-    # Python lists each folder of its search path. The client checks what it has sought there.
-    searched = {os.path.dirname(path.removesuffix("/")) for path in noted_lookups(order["home"])}
-    listed = sorted(stand_ins.listed() - searched)
+def _miss(
+    order: JobOrder, stand_ins: StandIns, names_of: Naming, watched: dict[str, str]
+) -> RuntimeError | None:
+    importers, own_listings = noted_listings()
+    listed = sorted({watched[place] for place in watched.keys() & (listed_places(importers) | own_listings)})
     missed: Missed = {
         "files": names_of(stand_ins.used()),
-        "folders": names_of(stand_ins.entered()) + listed,
+        "folders": names_of(stand_ins.entered(listed_places())) + listed,
         "programs": sorted(found_programs().union(Path(NOT_FOUND).read_text(errors="replace").splitlines())),
     }
     folders = order["programs"]
@@ -242,7 +270,6 @@ def _miss(order: JobOrder, stand_ins: StandIns, names_of: Naming) -> RuntimeErro
     # All its true entries are there, so only the moved folders can make its listing differ.
     crowded = [top] if order["ways"].get(top) and top in listed else []
     reasons = {
-        SETTINGS: [name for name in order["settings"] if os.path.expanduser(name) in missed["files"]],
         OWN_BUILD: own,
         BEYOND: [name for name in missed["files"] if name in fenced],
         USED: missed["files"],
@@ -321,7 +348,7 @@ def _prepare(step: RuleStep) -> None:
         os.mkfifo(name)
 
 
-def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure]]:
+def _run_layer(layer: list[RuleStep], base: dict[str, str], trace: JobTrace) -> list[list[Measure]]:
     """Run steps at the same time. One that fails ends the others, which may wait for its pipe."""
     measures: list[list[Measure]] = [[] for _ in layer]
     running: dict[int, tuple[int, float]] = {}
@@ -332,7 +359,10 @@ def _run_layer(layer: list[RuleStep], base: dict[str, str]) -> list[list[Measure
         for command in step["commands"][len(measures[index]) :][:1]:
             began = time.monotonic()
             with chdir(folders[index]):
-                running[_spawn(step["shell"], command, base | step["env"])] = index, began
+                running[trace.start(partial(_spawn, step["shell"], command, base | step["env"]))] = (
+                    index,
+                    began,
+                )
 
     try:
         for index in range(len(layer)):

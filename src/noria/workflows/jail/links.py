@@ -106,7 +106,7 @@ class ProjectLinks:
         """Put the sent files and the `products` where the worker expects them, so that these return."""
         if not (self._links or self._targets or self._lifted):
             return
-        reals = {name: _real(name) for name in products if os.path.lexists(name)}
+        reals = {name: real_place(name) for name in products if os.path.lexists(name)}
         targets = {link: os.path.realpath(link) for link in new_links}
         moved: dict[str, str] = {}
         for name, place in reversed(self._places.items()):
@@ -120,8 +120,8 @@ class ProjectLinks:
             if os.path.islink(link) and any(name.startswith(f"{link}/") for name in reals):
                 os.unlink(link)
         for name, real in reals.items():
-            if (place := _after(real, moved)) != _real(name):
-                _move(place, _real(name), moved)
+            if (place := _after(real, moved)) != real_place(name):
+                _move(place, real_place(name), moved)
         for usual, lifted in self._lifted.items():
             _move(lifted, usual, moved)
         shutil.rmtree(self._detour, ignore_errors=True)
@@ -210,7 +210,8 @@ def _levels(folder: str) -> list[str]:
     return [f"{folder}/{OUTSIDE}{level}" for level in range(1, folder.count("/") + 1)]
 
 
-def _real(name: str) -> str:
+def real_place(name: str) -> str:
+    """Return an absolute path without links on its way. It may be a link itself."""
     return os.path.join(os.path.realpath(os.path.dirname(name)), os.path.basename(name))
 
 
@@ -239,7 +240,7 @@ def _move(old: str, new: str, moved: dict[str, str]) -> None:
 
 def _merge(copy: str, target: str) -> list[tuple[str, str]]:
     """Move what the `target` lacks of a `copy` there, and remove the rest. Return the moves."""
-    target = _real(target) if os.path.islink(copy) else os.path.realpath(target)
+    target = real_place(target) if os.path.islink(copy) else os.path.realpath(target)
     if not os.path.lexists(target):
         os.makedirs(os.path.dirname(target), exist_ok=True)
         os.rename(copy, target)

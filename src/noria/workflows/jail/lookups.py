@@ -8,23 +8,24 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.workflows.jail.links import users_path
 from noria.workflows.jail.orders import ASIDE, LOOKUPS_MAX, PRIVATE, STATE
-from noria.workflows.jail.scratch import TEMPORARY
+from noria.workflows.jail.scratch import TEMPORARY, users_name
 
 FOLDER: Final = f"{PRIVATE}/lookups"
 NOTES: Final = f"{FOLDER}/notes"
+LISTINGS: Final = f"{FOLDER}/listings"
 BOOTSTRAP: Final = "/noria/kit.zip"
 """No step needs the call's bootstrap, whose ``sitecustomize`` would hide a rule's."""
 JAILS_OWN: Final = (PRIVATE, "/packages", "/noria", "/.home/.noria-modules")
 MINOR_VERSIONS: Final = range(6, 24)
 """Each version of Python 3 has its own folder in the user base."""
 OBSERVER: Final = """\
-def _observe(own, moved, earlier, notes, unread):
+def _observe(own, moved, earlier, notes, unread, partial, listings):
     import os, sys
     from importlib.machinery import BuiltinImporter, FrozenImporter, PathFinder
 
@@ -43,8 +44,26 @@ def _observe(own, moved, earlier, notes, unread):
             return False
         return path.startswith(moved) or not path.startswith(own)
 
+    def note(name, texts):
+        file = open_file(name, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+        write(file, os.fsencode("\\0".join(texts) + "\\0"))
+        close(file)
+
+    def note_listing(event, arguments):
+        if event in ("os.listdir", "os.scandir"):
+            caller = sys._getframe(1).f_globals.get("__name__") or ""
+            folder = "." if arguments[0] is None else arguments[0]
+            folder = "/proc/self/fd/%d" % folder if isinstance(folder, int) else os.fsdecode(folder)
+            if not caller.startswith(("importlib", "_frozen_importlib", "pkgutil", "pkg_resources")):
+                note(listings, partial.intersection([os.path.realpath(folder)]))
+
     def outside(entries):
-        return [path for path in map(os.path.abspath, entries) if is_outside(path + "/")]
+        paths = [path for path in map(os.path.abspath, entries) if is_outside(path + "/")]
+        if os.getpid() not in noted and not partial.isdisjoint(paths) and hasattr(sys, "addaudithook"):
+            noted.add(os.getpid())
+            sys.addaudithook(note_listing)
+            note(listings, [str(os.getpid())])
+        return paths
 
     def missed(name, path):
         parents = name.split(".")
@@ -75,9 +94,7 @@ def _observe(own, moved, earlier, notes, unread):
                 return None
             if new:
                 noted.update(new)
-                file = open_file(notes, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
-                write(file, os.fsencode("\\0".join(new) + "\\0"))
-                close(file)
+                note(notes, new)
 
     if not any(getattr(one, "__name__", "") == "NoriaObserver" for one in sys.meta_path):
         sys.meta_path.insert(0, NoriaObserver)
@@ -102,18 +119,24 @@ Python 2 must be able to parse it, and then ignores its `ImportError`. A tempora
 made holds nothing of the user's.
 
 A noted path has no ending. It ends with a slash if the import has failed, so that a folder would have served.
+
+Python lists each folder of its search path. If the job sees one only in part, the process therefore notes its
+id, and from then on those of its listings that serve no import.
 """
 
 
-def observe_imports(variables: dict[str, str], *, lacks_user_site: bool) -> None:
-    """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`."""
+def observe_imports(variables: dict[str, str], partial: Collection[str], *, lacks_user_site: bool) -> None:
+    """Let Python 3 note its lookups, if it has its user site or the ``PYTHONPATH`` of these `variables`.
+
+    The job sees only part of the `partial` folders.
+    """
     project = os.getcwd()
     moved = f"{project}/{ASIDE}/"
     earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
     bases = [os.path.expanduser("~/.local")]
     # The jail's Python must not search a folder that the user's own ignores.
     unread = {sys.prefix: _site_in(bases[0], sys.version_info.minor)} if lacks_user_site else {}
-    arguments = (project, *JAILS_OWN), moved, earlier, NOTES, unread
+    arguments = (project, *JAILS_OWN), moved, earlier, NOTES, unread, frozenset(partial), LISTINGS
     os.mkdir(FOLDER)
     module = Path(FOLDER, "sitecustomize.py")
     module.write_text(OBSERVER.replace("ARGUMENTS", ascii(arguments)))
@@ -136,10 +159,20 @@ def _site_in(base: str, minor: int) -> str:
 
 def noted_lookups(users_home: str) -> list[str]:
     """Return the noted paths as the user's machine spells them. One more than the limit means too many."""
-    places = set(os.fsdecode(Path(NOTES).read_bytes()).split("\0")) if os.path.exists(NOTES) else set()
-    home = os.path.expanduser("~")
-    paths = []
-    for place in sorted(filter(str.isprintable, places - {""}))[: LOOKUPS_MAX + 1]:
-        path = users_path(os.path.normpath(place)) + "/" * place.endswith("/")
-        paths.append(users_home + path.removeprefix(home) if path.startswith(f"{home}/") else path)
-    return paths
+    kept = sorted(filter(str.isprintable, _texts_in(NOTES)))[: LOOKUPS_MAX + 1]
+    return [_spelled(place, users_home) for place in kept]
+
+
+def noted_listings() -> tuple[set[str], set[str]]:
+    """Return the processes that note their own listings of partial folders, and the folders of these."""
+    texts = _texts_in(LISTINGS)
+    processes = set(filter(str.isdigit, texts))
+    return processes, texts - processes
+
+
+def _texts_in(name: str) -> set[str]:
+    return set(os.fsdecode(Path(name).read_bytes()).split("\0")) - {""} if os.path.exists(name) else set()
+
+
+def _spelled(place: str, users_home: str) -> str:
+    return users_name(os.path.normpath(place), users_home) + "/" * place.endswith("/")

@@ -18,6 +18,11 @@ TRAPS = UNLISTED, FENCED, CLOSED
 REMOVED = -3
 """The size in a report of a path that a job has removed. No listing has it."""
 
+HIDDEN_SCRATCH = -8
+"""The size in a report of a hidden path in scratch space. It gets no stand-in, since it is often a program's
+own state, which each job makes anew."""
+
+PROGRAMS_MAX = 256
 LOOKUPS_MAX = 20_000
 """A large library looks for a few hundred modules in each folder of the search path."""
 
@@ -33,6 +38,8 @@ Change: TypeAlias = tuple[str, int, int, str]
 """An undeclared path that a job has changed, with its size, its mode, and its text if it is a link."""
 OutsideLink: TypeAlias = tuple[str, str]
 """The text and the real target of a link that leaves the project, or lies outside it."""
+Build: TypeAlias = tuple[str, str]
+"""The name of the file to which a program's path leads, and its SHA-256."""
 Measure: TypeAlias = tuple[float, float, int]
 """The seconds, CPU seconds and peak resident bytes of one command. The peak is 0 if unknown."""
 ProgramRole: TypeAlias = Literal["yields", "precedes", "python"]
@@ -41,7 +48,25 @@ ProgramFolder: TypeAlias = tuple[str, list[str], ProgramRole, list[str]]
 """A folder, the names of those of the user's programs there that have one role, and those of its others."""
 
 
-class JobReport(TypedDict):
+class FailureReport(TypedDict):
+    """What every job tells. For a failed one, these are attributes of its error.
+
+    Attributes
+    ----------
+    scratch
+        What it has left in the home folder or a temporary one. None of that returns.
+    lookups
+        The outside paths, without endings, at which Python has found no module.
+    absent
+        The outside paths that any program has looked for in vain.
+    """
+
+    scratch: list[Change]
+    lookups: list[str]
+    absent: list[str]
+
+
+class JobReport(FailureReport):
     """What a successful job tells beside its outputs.
 
     Attributes
@@ -50,10 +75,8 @@ class JobReport(TypedDict):
         Those of each step.
     changes
         The undeclared ones. In the side folder, the content of a file has its index as its name.
-    scratch
-        What it has left in the home folder or a temporary one. None of that returns.
-    lookups
-        The outside paths, without endings, at which Python has found no module.
+    builds
+        The programs of its machine that it has started.
     appended
         The changed files of which only the new end is there.
     remoded
@@ -66,20 +89,12 @@ class JobReport(TypedDict):
 
     measures: list[list[Measure]]
     changes: list[Change]
-    scratch: list[Change]
-    lookups: list[str]
+    builds: dict[str, Build]
     appended: list[str]
     remoded: dict[str, int]
     times: dict[str, int]
     links: dict[str, str]
     modes: dict[str, int]
-
-
-class FailureReport(TypedDict):
-    """The parts of a `JobReport` that a failed job has too. These are attributes of its error."""
-
-    scratch: list[Change]
-    lookups: list[str]
 
 
 class Missed(TypedDict):
@@ -96,7 +111,8 @@ class RuleStep(TypedDict):
     It has one of `commands` for each repeat of a benchmark, and `scripts` holds the files that these start.
     Those that are cached sources have their modes and times in `sources`.
     `products` are its outputs and `logs`, of which `touched` need not be written and `pipes` are no files.
-    A folder in `touched` ends with a slash. `shadow` is the rule's directive, and then it also has `inputs`.
+    Some outputs are `folders`, which end with a slash in `touched`. `shadow` is the rule's directive, and
+    then it also has `inputs`.
     """
 
     shell: str
@@ -106,6 +122,7 @@ class RuleStep(TypedDict):
     env: dict[str, str]
     products: list[str]
     logs: list[str]
+    folders: list[str]
     touched: list[str]
     pipes: list[str]
     shadow: str
@@ -136,8 +153,8 @@ class JobOrder(TypedDict):
         The folder in which the job's undeclared files return.
     home, real_home
         The user's home folder, and its path without links.
-    settings
-        The names and sizes of the user's files of settings, from the home folder.
+    tracer
+        The address of the jail's tracer; empty if the user does without.
     variables, python_path
         The user's variables that the job may read, and the folders of the user's ``PYTHONPATH``.
     programs
@@ -169,7 +186,7 @@ class JobOrder(TypedDict):
     side_folder: str
     home: str
     real_home: str
-    settings: dict[str, int]
+    tracer: str
     variables: dict[str, str]
     python_path: list[str]
     programs: list[ProgramFolder]

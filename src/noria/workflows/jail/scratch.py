@@ -10,17 +10,25 @@ import os
 import re
 import shutil
 import stat
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
-from noria.workflows.jail.orders import FOLDER, Change, Listed
+from noria.workflows.jail.links import users_path
+from noria.workflows.jail.orders import FOLDER, HIDDEN_SCRATCH, Change, Listed
 
 TEMPORARY: Final = ("/tmp", "/dev/shm")
 LEFT_MAX: Final = 100
 """The upper paths come first, and a later job that reads any of them fails."""
-LITTER: Final = re.compile(r"^\.|cache|\.lock$|[-_.]noria\b|^(tmp[a-z\d]\w{7}|tmp\.\w{10}|Rtmp\w{6})\b")
-"""Caches, what programs name after the jail's user, and the random names of Python, mktemp and R."""
+LITTER: Final = re.compile(r"[-_.]noria\b|^(tmp[a-z\d]\w{7}|tmp\.\w{10}|Rtmp\w{6})\b")
+"""What programs name after the jail's user, and the random names of Python, mktemp and R."""
+STATE: Final = re.compile(r"(\A|/)\.|cache|\.lock$")
+"""Programs keep their own state at such paths, so a stand-in would fail each later job that starts them."""
+HOME_STATE: Final = (".cache", ".local/lib", ".local/state", ".nv", ".triton", ".noria-modules")
+"""The caches in a home folder, and the user site, whose packages travel in another way. A jail keeps them."""
+HOME_FOLDERS: Final = (".config", ".local/share")
+"""A program that missed these would not go on to look for its own settings there."""
 
 
 class ScratchSpace:
@@ -38,15 +46,24 @@ class ScratchSpace:
         self._taken: set[str] = set()
         """The paths that do not belong to the scratch space, such as the way to the project."""
         self._laid: set[str] = set()
+        self._caches = {f"{self._home}/{name}" for name in HOME_STATE}
+        self._fixed = {f"{self._home}/{name}" for name in (".local", *HOME_FOLDERS)}
 
     def prepare(self, real_home: str) -> None:
         """Empty the home folder of all but caches, and `link_home`."""
+        for name in HOME_FOLDERS:
+            with suppress(OSError):
+                os.makedirs(f"{self._home}/{name}")
         # A jail keeps this folder, so a result would otherwise depend on which jobs it has run.
-        for path in _paths_in(self._home):
-            if os.path.islink(path) or _is_left(path):
-                shutil.rmtree(path, ignore_errors=True)
-                with suppress(OSError):
+        folders = [self._home]
+        for folder in folders:
+            for path in (path for path in _paths_in(folder) if path not in self._caches):
+                if os.path.islink(path) or not os.path.isdir(path):
                     os.unlink(path)
+                elif path in self._fixed:
+                    folders.append(path)
+                else:
+                    shutil.rmtree(path, ignore_errors=True)
         self._taken = {path for folder in TEMPORARY for path in _paths_in(folder)}
         self.link_home(real_home)
 
@@ -78,30 +95,31 @@ class ScratchSpace:
 
     def watch(self) -> None:
         """Note the folders that exist before the steps run."""
-        self._laid = set(filter(os.path.isdir, self._found(None)))
+        self._laid = self._fixed.union(filter(os.path.isdir, self._found(lambda _: True)))
 
     def left(self) -> list[Change]:
         """Return what the steps have left, by its path on the user's machine. The stand-ins must be gone."""
         changes = []
-        for path in self._found(LEFT_MAX):
+        for path in islice(self._found(lambda path: not self._is_state(path)), LEFT_MAX):
             status = os.lstat(path)
             size = FOLDER if stat.S_ISDIR(status.st_mode) else status.st_size
-            is_in_home = path.startswith(f"{self._home}/")
-            name = self._users_home + path.removeprefix(self._home) if is_in_home else path
-            changes.append((name, size, status.st_mode & 0o777, ""))
-        return changes
+            changes.append((users_name(path, self._users_home), size, status.st_mode & 0o777, ""))
+        hidden = islice(filter(self._is_state, self._found(lambda _: True)), LEFT_MAX)
+        return changes + [(users_name(path, self._users_home), HIDDEN_SCRATCH, 0, "") for path in hidden]
 
-    def _found(self, count: int | None) -> list[str]:
-        """Return the first paths that a step or a stand-in has made."""
-        found = []
+    def _found(self, is_wanted: Callable[[str], bool]) -> Iterator[str]:
+        """Yield the paths that a step or a stand-in has made, but none at or below an unwanted one."""
         folders = [self._home, *TEMPORARY]
+        passed = self._taken | self._caches
         for folder in folders:
-            paths = [path for path in _paths_in(folder) if path not in self._taken and _is_left(path)]
-            found += [path for path in paths if path not in self._laid]
+            paths = [
+                one for one in _paths_in(folder) if one not in passed and is_wanted(one) and _is_left(one)
+            ]
+            yield from (path for path in paths if path not in self._laid)
             folders += [path for path in paths if not os.path.islink(path) and os.path.isdir(path)]
-            if count is not None and len(found) >= count:
-                break
-        return found[:count]
+
+    def _is_state(self, path: str) -> bool:
+        return bool(STATE.search(path.removeprefix(self._home)))
 
     def _is_shown(self, path: str) -> bool:
         """Return whether a path has arrived with the job, or leads to the project."""
@@ -110,6 +128,13 @@ class ScratchSpace:
             return False
         real = os.path.realpath(path)
         return os.path.commonpath([real, self._mount]) in (real, self._mount)
+
+
+def users_name(place: str, users_home: str) -> str:
+    """Return the path that a normal, absolute place has on the user's machine, also in the home folder."""
+    home = os.path.expanduser("~")
+    path = users_path(place)
+    return users_home + path.removeprefix(home) if path.startswith(f"{home}/") else path
 
 
 def _is_left(path: str) -> bool:

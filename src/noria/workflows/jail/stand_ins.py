@@ -11,20 +11,18 @@ import os
 import shutil
 import stat
 import tempfile
-from collections.abc import Collection
+from collections.abc import Collection, Set
 from contextlib import suppress
 from typing import Final
 
 from noria.workflows.jail.orders import FENCED, FOLDER, TRAPS, UNLISTED, Listed
 from noria.workflows.jail.watches import (
-    ACCESS,
     DELETE_SELF,
     FILE_EVENTS,
     MODIFY,
     READ_EVENTS,
     Watches,
     forget_listings,
-    is_scaffold,
     notes_listings,
 )
 
@@ -53,12 +51,15 @@ class StandIns:
         self._holders: set[str] = set()
         self._fenced: set[str] = set()
         """The folders with traps of the listing, and those with traps of the fence."""
-        self._partial: dict[str, str] = {}
-        """The names of the folders of `watch_listings`."""
-        # The search for scratch files would follow the traps in a visible folder.
-        self._trap_folder = tempfile.mkdtemp(prefix=".", dir=clocked)
+        # The search for scratch files would follow the traps in a folder of another name.
+        self._trap_folder = tempfile.mkdtemp(prefix=".noria-", dir=clocked)
         self._aside = aside or self._trap_folder
         self.folders: list[str] = []
+
+    @property
+    def laid(self) -> Collection[str]:
+        """The files and folders that the steps find at first."""
+        return self._modes.keys()
 
     def lay(self, listing: list[Listed], growing: Collection[str] = ()) -> None:
         """Create each listed path that does not exist, and give all their modes.
@@ -88,7 +89,7 @@ class StandIns:
         # The project's own folder has a trap only for one that the user cannot read either.
         self._holders.discard("")
         # A search takes a trap for a link, and passes it by. But it must first list the trap's folder.
-        for folder in self._holders | self._fenced:
+        for folder in self._holders:
             forget_listings(folder)
         for trap in self._traps.values():
             os.utime(trap, ns=(0, 0), follow_symlinks=False)
@@ -96,33 +97,16 @@ class StandIns:
         for name in self._growing:
             self._reads.add(name, READ_EVENTS)
 
-    def watch_listings(self, folder: str, name: str) -> None:
-        """Count a folder, if it exists, as `listed` under this name once a step reads its entries."""
-        if os.path.islink(folder) or not os.path.isdir(folder):
-            return
-        self._partial[folder] = name
-        if is_scaffold(folder):
-            self._watches.add(folder, ACCESS)
-        else:
-            forget_listings(folder)
+    def entered(self, traced: Set[str] = frozenset()) -> list[str]:
+        """Return the folders whose missing entries may have mattered, or of which this disk cannot tell.
 
-    def listed(self) -> set[str]:
-        """Return the names of the watched folders that a step has listed, as far as the disk tells."""
-        events = self._watches.first_events()
-        listed = self._partial.keys() & events.keys()
-        if notes_listings(self._aside):
-            on_disk = (one for one in self._partial if os.path.isdir(one) and not is_scaffold(one))
-            listed.update(folder for folder in on_disk if os.stat(folder).st_atime_ns)
-        return {self._partial[folder] for folder in listed}
-
-    def entered(self) -> list[str]:
-        """Return the folders whose missing entries may have mattered, or of which this disk cannot tell."""
+        The steps have listed the `traced` outside places.
+        """
         followed = {name for name, trap in self._traps.items() if os.lstat(trap).st_atime_ns}
         listed = set(filter(os.path.isdir, self._holders))
         if notes_listings(self._aside):
-            watched = listed.union(filter(os.path.isdir, self._fenced))
-            listed = {folder for folder in watched if os.stat(folder).st_atime_ns}
-        return sorted(followed | listed)
+            listed = {folder for folder in listed if os.stat(folder).st_atime_ns}
+        return sorted(followed | listed | (self._fenced & traced))
 
     def used(self) -> list[str]:
         """Return the stand-ins whose content has mattered."""

@@ -71,16 +71,6 @@ def notes_listings(folder: str) -> bool:
     return bool(os.stat(folder).st_atime_ns)
 
 
-def is_scaffold(folder: str) -> bool:
-    """Return whether a jail has made a folder in its read-only root, or in a like part of its ``/tmp``."""
-    root = "/".join(folder.split("/")[:3]) if folder.startswith("/tmp/") else "/"
-    try:
-        is_fixed = bool(os.statvfs(folder).f_flag & os.ST_RDONLY)
-        return is_fixed and os.stat(folder).st_dev == os.stat(root).st_dev
-    except OSError:
-        return False
-
-
 def _own_events(data: bytes) -> Iterator[tuple[int, int]]:
     """Yield the watch and the mask of each event, except those of a watched folder's entries."""
     start = 0

@@ -15,14 +15,11 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
 from noria.workflows.jail.orders import ProgramFolder, ProgramRole
 from noria.workflows.software.activated import launching_prefix
-
-SHELLS: Final = frozenset({"sh", "bash"})
-"""A rule runs in the machine's shell, and so do the scripts that it starts."""
+from noria.workflows.software.system_programs import SHELLS
 
 
 class UserPrograms:

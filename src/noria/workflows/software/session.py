@@ -1,4 +1,4 @@
-"""What a job gets of the user's shell and home folder, all of which a local job would inherit."""
+"""What a job gets of the user's shell, all of which a local job would inherit."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from noria.workflows.files.inputs import CODE_SUFFIXES, read_code
 from noria.workflows.software.imports import files_imported_in, names_imported_in, reached_code
 from noria.workflows.software.packages import tracked_code
 from noria.workflows.software.search_path import python_path
-from noria.workflows.software.settings import collation, home_settings
+from noria.workflows.software.settings import collation
 from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
 
 CORE_QUERY: Final = re.compile(
@@ -25,20 +25,19 @@ CORE_QUERY: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class JobSession:
-    """The `variables` and `settings` of a job's order, its top-level `imports`, and its files of `code`.
+    """The `variables` of a job's order, its top-level `imports`, and its files of `code`.
 
     That code asks for the machine's number of cores through the `core_queries`.
     """
 
     variables: dict[str, str]
-    settings: dict[str, int]
     imports: set[str]
     code: list[Path]
     core_queries: list[str]
 
 
 class UserSession:
-    """The session of a run whose jobs get the `declared` variables, and may run `without` some paths.
+    """The session of a run whose jobs get the `declared` variables.
 
     Code that `is_written` by a rule chooses nothing.
     """
@@ -47,12 +46,10 @@ class UserSession:
         self,
         workflow: Any,
         declared: Collection[str],
-        without: Collection[str],
         is_written: Callable[[str], bool],
     ) -> None:
         self._reached = cache(partial(reached_code, is_written=is_written))
         self._declared = declared
-        self._without = without
         included = [Path(one.get_path_or_uri(secret_free=True)) for one in workflow.included]
         self._snakefiles = list(map(read_code, included))
         self._imported = names_imported_in(reached_code(included, is_written).values())
@@ -75,4 +72,4 @@ class UserSession:
         names = names_imported_in(codes) | self._imported
         unsent = {name: value for name, value in variables.items() if name not in self._declared}
         queries = sorted({name for code in codes for name in CORE_QUERY.findall(code)})
-        return JobSession(unsent, home_settings(self._without, codes), names, list(reached), queries)
+        return JobSession(unsent, names, list(reached), queries)

@@ -17,7 +17,7 @@ from typing import Final
 from zipimport import zipimporter
 
 from noria.client.files.inputs.snapshot import steps_of
-from noria.workflows.files.inputs import PATH_LENGTH_MAX
+from noria.workflows.files.inputs import is_plain_path
 from noria.workflows.jail.guest import SHOWN_MAX, some
 from noria.workflows.jail.orders import LOOKUPS_MAX
 
@@ -37,15 +37,10 @@ def unsent_reason(lookups: list[str], without: Iterable[str]) -> str:
     accepted = set(map(os.path.abspath, without))
     stems = {lookup.removesuffix("/") for lookup in lookups}
     failed = set(lookups) - stems
-    plain = filter(_is_plain, sorted(stems))
+    plain = filter(is_plain_path, sorted(stems))
     found = (path for stem in plain for path in _modules_at(stem, has_failed=f"{stem}/" in failed))
     names = list(islice((path for path in found if accepted.isdisjoint(steps_of(path))), SHOWN_MAX))
     return UNSENT.format(names=some(sorted(set(names)))) if names else ""
-
-
-def _is_plain(path: str) -> bool:
-    is_normal = path == "/" + os.path.normpath(path).lstrip("/") and path != "/"
-    return is_normal and path.isprintable() and len(path) <= PATH_LENGTH_MAX
 
 
 def _modules_at(stem: str, *, has_failed: bool) -> list[str]:
