@@ -33,7 +33,8 @@ from noria.workflows.files.misses import missed_by, report_of
 from noria.workflows.files.side_files import SideFiles, note_scratch
 from noria.workflows.files.undeclared import UndeclaredFiles, key_of
 from noria.workflows.jail.changes import UNDECLARED_MAX
-from noria.workflows.jail.guest import run_job, some
+from noria.workflows.jail.guest import run_job
+from noria.workflows.jail.lacks import some
 from noria.workflows.jail.orders import JobReport
 from noria.workflows.limits import JobLimits, members_of
 from noria.workflows.opening import OpenRun, listed, open_run

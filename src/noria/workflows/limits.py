@@ -43,7 +43,7 @@ REPEATS_MAX: Final = 6
 """So many doublings lead from 2 to 128 GiB a core. Each is paid, and a miner may only pretend the lack."""
 CORE_SECONDS_MAX: Final = NATIVE_FUEL_MAX // FUEL_PER_CORE_SECOND
 UNKNOWN_SIZE: Final = MachineSize(CORES_MAX, 2**53)
-"""Without any offer nothing is lowered, and the call itself waits or says why no miner takes it."""
+"""Without any offer, the call itself waits or says why no miner takes it."""
 SHARED_CORES: Final = (
     "{rule} runs its {threads:,} threads on {cores}, since no machine that suits it has more. If its results "
     "do not depend on their number, --max-threads {count} saves memory and time"

@@ -16,7 +16,7 @@ from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.files.inputs import is_hidden, is_plain_path
 from noria.workflows.files.listing import SKIPPED
 from noria.workflows.files.undeclared import UndeclaredFiles
-from noria.workflows.jail.guest import some
+from noria.workflows.jail.lacks import some
 from noria.workflows.jail.orders import HIDDEN_SCRATCH, LOOKUPS_MAX, FailureReport
 
 JAILS_USER: Final = re.compile(r"(?<=/)noria(?=/|\Z)")

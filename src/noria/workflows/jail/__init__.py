@@ -6,9 +6,9 @@ Terms: a *trap* stands for a folder whose names the job was not shown. The *fenc
 stand-ins around the job's outside paths.
 
 Flow: `guest` gets one of the `orders`. It lays the project's `links`, and `stand_ins` for its files and for
-the user's `programs`. It runs the steps in their `environment`, if need be in their `shadows`. It then checks
-the results for `false_paths`, and reports the undeclared `changes`, Python's vain `lookups`, the `traces` of
-all programs outside the project, and what is left in the `scratch` space.
+the user's `programs`. It runs the steps' `processes` in their `environment`, if need be in their `shadows`,
+and fails the job for its `lacks` or `false_paths`. It then reports the undeclared `changes`, Python's vain
+`lookups`, the `traces` of all programs outside the project, and what is left in the `scratch` space.
 
 Invariants:
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.workflows.files.inputs import is_plain_path
-from noria.workflows.jail.guest import some
+from noria.workflows.jail.lacks import some
 from noria.workflows.jail.orders import PROGRAMS_MAX, Build
 from noria.workflows.jail.traces import build_of
 

@@ -18,7 +18,7 @@ from zipimport import zipimporter
 
 from noria.client.files.inputs.snapshot import steps_of
 from noria.workflows.files.inputs import is_plain_path
-from noria.workflows.jail.guest import SHOWN_MAX, some
+from noria.workflows.jail.lacks import SHOWN_MAX, some
 from noria.workflows.jail.orders import LOOKUPS_MAX
 
 ENTRIES_MAX: Final = 1000
