@@ -25,7 +25,7 @@ def submit(self, info, call):
             future.set_exception(outcome)
         else:
             empty = dict(measures=[[]], changes=[], scratch=[], appended=[], remoded={}, times={})
-            empty |= dict(links={}, modes={}, lookups=[], absent=[], builds={})
+            empty |= dict(links={}, modes={}, lookups=[], absent=[], listed_settings=[], builds={})
             for name in info.job.output:
                 open(name, "a").close()
             future.set_result(empty | outcome)

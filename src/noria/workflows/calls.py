@@ -62,6 +62,11 @@ class CallPlanner:
     """Plans the calls of one run, whose jobs get the `declared` variables and the `shared` paths.
 
     The user lets jobs run `without` some paths.
+
+    Attributes
+    ----------
+    untraced
+        The ids of the jobs that run again without a tracer.
     """
 
     def __init__(
@@ -78,6 +83,7 @@ class CallPlanner:
         self._programs = UserPrograms(without, has_chosen=bool(self._settings.conda))
         self._subdir = CondaLocks(is_local=self._is_local).subdir
         self._packed = cache(partial(pack, subdir=self._subdir, is_user_base=False))
+        self.untraced: set[Any] = set()
         self.chooser = FileChooser(dag, shared, without, undeclared)
         self._session = UserSession(dag.workflow, declared, self.chooser.files.is_written)
 
@@ -157,7 +163,7 @@ class CallPlanner:
             side_folder=side_folder,
             home=str(Path.home()),
             real_home=str(Path.home().resolve()),
-            tracer="" if self._settings.untraced else ADDRESS,
+            tracer="" if self._settings.untraced or job.jobid in self.untraced else ADDRESS,
             variables=session.variables,
             python_path=[] if stated else list(map(str, self._session.python_path)),
             programs=self._programs.of_job(environment and environment.prefix, is_stated=bool(stated)),

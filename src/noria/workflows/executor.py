@@ -102,6 +102,10 @@ IN_THE_WAY: Final = (
     "An earlier job has left {names} in its scratch space, so later jobs see that too. To hide it from "
     "them, name it in --noria-without"
 )
+UNTRACED: Final = (
+    "tracing has interrupted a program of {rule}, so such a job runs again without it. Pass --noria-untraced "
+    "to save the repeat"
+)
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (
     "{rule} may look into {names}, so it runs again and is shown all names there. If those do not matter, "
@@ -231,6 +235,10 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         if self._planner.chooser.learn(job, call.files, missed):
             self._warn_of(job.name, {REPEATED: missed["files"], SEARCHED: missed["folders"]})
             return True
+        if self._differences.is_only_interrupted(call, error):
+            self._warn_once(f"untraced {job.name}", UNTRACED.format(rule=job.name))
+            self._planner.untraced.add(job.jobid)
+            return True
         return self._activate(job, call, missed["programs"] or pythons) or self._limits.widen(job, error)
 
     def _activate(self, job: Any, call: JobCall, programs: list[str]) -> bool:
@@ -300,8 +308,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
 
     def _reason_of(self, call: JobCall, error: BaseException) -> str:
         """Say why a call has failed, and whether an earlier job has written the files that it has missed."""
-        if unsent := self._differences.of_failure(call, error):
-            return f"{unsent}. Without it, {reason_of(error)}"
+        if difference := self._differences.of_failure(call, error):
+            return f"{difference}. On its machine, {reason_of(error)}"
         lost = list(filter(self._undeclared.holds, missed_by(error)["files"]))
         if left := list(filter(self._undeclared.is_scratch, lost)):
             return NOT_KEPT.format(names=some(list(map(key_of, left))))
@@ -311,8 +319,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         """Apply the report of a job whose outputs have arrived."""
         if len(report["changes"]) > UNDECLARED_MAX:
             raise RuleRefused("its miner reports more changes than a job can make: run it again")
-        if unsent := self._differences.of_success(call, report):
-            raise RuleRefused(unsent)
+        if difference := self._differences.of_report(call, report):
+            raise RuleRefused(difference)
         members = members_of(job)
         returned = self._take_side_files(job.name, call, report)
         restore_details(members, call.files.sent | returned, report)

@@ -1,4 +1,4 @@
-"""The tracer notes what a call's processes miss, changes nothing for them, and gives them no new power."""
+"""The tracer notes what a call's processes miss, says if it disturbs them, and gives them no new power."""
 
 import errno
 import platform
@@ -62,6 +62,41 @@ def test_signals_neither_fail_a_lookup_nor_lose_their_effect(bench):
     assert bench.value(f"{CLIENT}attach(); result = shell({script!r})", env=TRACED) == "143\n"
 
 
+@pytest.mark.parametrize(
+    ("action", "is_noted"),
+    [
+        ("os.write(writer, data)", True),
+        ("os.writev(writer, [data, data])", True),
+        ("os.write(writer, data[os.write(writer, data) :])", False),
+    ],
+)
+def test_a_write_that_an_ignored_signal_cuts_short_is_noted(bench, action, is_noted):
+    # The reader signals once the write has begun, and makes room only after the signal has been taken.
+    reader = "head -c 1; kill -WINCH $PPID; until grep -q '^ShdPnd:.0*$' /proc/$PPID/status; do :; done; cat"
+    source = f"""{CLIENT}
+attach()
+child = subprocess.Popen(["sh", "-c", {reader!r}], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+writer, data = child.stdin.fileno(), bytes(1 << 20)
+{action}
+child.communicate()
+for _ in range({tracer.PATIENCE_STOPS}):
+    os.getppid()
+result = "interrupted " in notes()
+"""
+    assert bench.value(source, env=TRACED) == is_noted
+
+
+def test_a_request_does_not_outlast_its_call(bench):
+    flood = f"""{CLIENT}
+links = [socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in range(50)]
+for link in links:
+    link.connect({tracer.ADDRESS!r})
+"""
+    bench.value(flood, env=TRACED)
+    source = "import os; result = len([name for name in os.listdir('/proc') if name.isdigit()])"
+    assert bench.value(source, env=TRACED) == 2
+
+
 def test_a_call_with_a_tracer_can_neither_trace_nor_reach_the_worker(bench):
     column = list(ARCHITECTURES).index(platform.machine())
     numbers = {name: row[column] for name, row in DENIED.items()}
@@ -111,5 +146,5 @@ def test_the_numbers_are_those_of_the_kernel(column, header):
         pytest.skip(f"{path} is not installed")
     numbers = dict(re.findall(r"#define __NR(?:3264)?_(\w+) (\d+)", path.read_text()))
     numbers.setdefault("newfstatat", numbers.get("fstatat"))
-    for name, row in tracer.CALLS.items():
+    for name, row in (tracer.CALLS | tracer.TRANSFERS).items():
         assert row[column] is None or numbers[name] == str(row[column]), name

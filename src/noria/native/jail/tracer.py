@@ -4,12 +4,16 @@ Only the system calls show this for programs in every language. A call may not u
 the worker forks a *tracer*, which only reads. ``seccomp_unotify(2)`` cannot serve: a signal makes its waiting
 call fail with ``EINTR``, and a shell then takes an existing file for missing.
 
+Tracing has one effect of its own: a signal that a process ignores, such as the end of a child, interrupts its
+waiting system call. Most programs then ask for the rest. The tracer notes if one does not.
+
 This module runs in the jail, with only the standard library. `docs/protocol/native.md` has its messages.
 """
 
 from __future__ import annotations
 
 import ctypes
+import errno
 import json
 import os
 import re
@@ -39,18 +43,34 @@ CALLS = {
     "readlinkat": (267, 78, "at"),
     "faccessat": (269, 48, "at"),
     "faccessat2": (439, 439, "at"),
+    "symlink": (88, None, "link"),
+    "symlinkat": (266, 36, "link at"),
     "getdents": (78, None, "listing"),
     "getdents64": (217, 61, "listing"),
 }
 """The numbers of each traced system call on x86-64 and AArch64, and the form of its first arguments."""
-REGISTERS = {"x86_64": (15, 14, 13), "aarch64": (8, 0, 1)}
-"""The indexes of a system call's number and first two arguments in ``struct user_regs_struct``."""
+TRANSFERS = {
+    "write": (1, 64, "buffer"),
+    "sendto": (44, 206, "buffer"),
+    "recvfrom": (45, 207, "reception"),
+    "writev": (20, 66, "vector"),
+    "sendmsg": (46, 211, "message"),
+}
+"""The same for the calls that wait until they have moved all their bytes, unless a signal arrives."""
+REGISTERS = {"x86_64": (15, 10, 14, 13, 12, 7), "aarch64": (8, 0, 0, 1, 2, 3)}
+"""The indexes of a system call's number, result and first four arguments in ``struct user_regs_struct``."""
+PATIENCE_STOPS = 16
+"""A thread may take some locks before it repeats an interrupted call. Each system call has two stops."""
 
-_CONTINUE, _GET_REGISTERS, _SEIZE, _LISTEN = 7, 0x4204, 0x4206, 0x4208
+_CONTINUE, _UNTIL_CALL, _GET_REGISTERS, _SEIZE, _LISTEN = 7, 24, 0x4204, 0x4206, 0x4208
 _FORK, _VFORK, _CLONE, _EXEC, _SECCOMP, _STOP = 1, 2, 3, 4, 7, 128
 _EXIT_KILL = 1 << 20
 """Without their tracer, the processes would go on, and each traced call would fail."""
-_OPTIONS = sum(1 << event for event in (_FORK, _VFORK, _CLONE, _EXEC, _SECCOMP)) | _EXIT_KILL
+_MARK_CALLS = 1
+_CALL_STOP = signal.SIGTRAP | 0x80
+_OPTIONS = sum(1 << event for event in (_FORK, _VFORK, _CLONE, _EXEC, _SECCOMP)) | _EXIT_KILL | _MARK_CALLS
+_IGNORED_BY_DEFAULT = signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH
+_VECTORS_MAX = 1024
 _ALL_THREADS = 0x40000000
 _GENERAL_REGISTERS = 1
 _CURRENT_FOLDER = -100
@@ -65,6 +85,13 @@ def listen() -> socket.socket:
     listener.listen()
     listener.setblocking(False)
     return listener
+
+
+def refuse(listener: socket.socket) -> None:
+    """Drop the waiting requests of a call that has ended. Their descriptors could hold memory."""
+    with suppress(BlockingIOError):
+        while True:
+            listener.accept()[0].close()
 
 
 def start(connection: socket.socket, rules: bytes) -> None:
@@ -107,8 +134,11 @@ class Tracer:
         processor = os.uname().machine
         column = list(REGISTERS).index(processor)
         self._forms = {row[column]: row[2] for row in CALLS.values()}
+        self._transfers = {row[column]: row[2] for row in TRANSFERS.values()}
+        self._interrupted: dict[int, tuple[int, int, int]] = {}
+        """For each such thread, its system call, the bytes that remain, and the stops until a note."""
         self._indexes = REGISTERS[processor]
-        self._registers = (ctypes.c_uint64 * 16)()
+        self._registers = (ctypes.c_int64 * 16)()
         self._vector = struct.pack("PN", ctypes.addressof(self._registers), ctypes.sizeof(self._registers))
         self._ptrace = ctypes.CDLL(None, use_errno=True).ptrace
         self._ptrace.argtypes = ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p
@@ -125,45 +155,98 @@ class Tracer:
             # A thread that has ended, or has started a program, has other memory or none.
             self._reader = 0
         if not os.WIFSTOPPED(status):
+            if self._interrupted.pop(thread, None):
+                self._write(b"interrupted ")
             return
         number = os.WSTOPSIG(status)
+        is_signal = not event and number != _CALL_STOP
         try:
             if event == _SECCOMP:
                 self._examine_call(thread)
             elif event == _EXEC:
                 self._examine_start(thread)
+            elif is_signal:
+                self._examine_signal(thread, number)
+            elif not event:
+                self._examine_repeat(thread)
         except PermissionError:
             # The process has hidden its memory.
             self._write(b"incomplete ")
         except OSError:
             # It has been killed, or its call is about to fail for a bad argument.
             pass
-        is_suspended = event == _STOP and number != signal.SIGTRAP
-        self._ptrace(_LISTEN if is_suspended else _CONTINUE, thread, None, 0 if event else number)
+        if event == _STOP and number != signal.SIGTRAP:
+            self._ptrace(_LISTEN, thread, None, 0)
+        else:
+            request = _UNTIL_CALL if thread in self._interrupted else _CONTINUE
+            self._ptrace(request, thread, None, number if is_signal else 0)
 
-    def _examine_call(self, thread: int) -> None:
+    def _call_of(self, thread: int) -> list[int]:
+        """Return the values of a thread's `REGISTERS`."""
         # The kernel writes the length back, which stays the same.
         if self._ptrace(_GET_REGISTERS, thread, _GENERAL_REGISTERS, self._vector):
-            return
-        number, first, second = (self._registers[index] for index in self._indexes)
-        form = self._forms.get(number)
-        if form == "listing":
-            self._note(b"listed:%d" % thread, os.readlink(_folder_link(thread, first)))
-        elif form == "at":
-            self._examine_path(thread, first, self._text_at(thread, second))
-        elif form:
-            path = self._text_at(thread, first)
-            self._examine_path(thread, _CURRENT_FOLDER, path)
-            if form == "program":
-                self._note_program(path)
+            raise ProcessLookupError(thread)
+        return [self._registers[index] for index in self._indexes]
 
-    def _text_at(self, thread: int, address: int) -> bytes:
+    def _read(self, thread: int, address: int, length: int) -> bytes:
         if thread != self._reader:
             memory = os.open(b"/proc/%d/mem" % thread, os.O_RDONLY)
             os.close(self._memory)
             self._memory = memory
             self._reader = thread
-        return os.pread(self._memory, PATH_BYTES_MAX, address & _ADDRESS_MASK).partition(b"\0")[0]
+        return os.pread(self._memory, length, address & _ADDRESS_MASK)
+
+    def _text_at(self, thread: int, address: int) -> bytes:
+        return self._read(thread, address, PATH_BYTES_MAX).partition(b"\0")[0]
+
+    def _examine_signal(self, thread: int, number: int) -> None:
+        """Follow a thread's next system calls, if a signal that it ignores has cut the last one short."""
+        call, result, *arguments = self._call_of(thread)
+        remaining = self._bytes_of(thread, call, arguments) - result if result > 0 else 0
+        is_cut = remaining > 0 or (call >= 0 and result == -errno.EINTR)
+        if is_cut and _ignores(thread, number):
+            self._interrupted[thread] = call, max(remaining, 0), PATIENCE_STOPS
+
+    def _examine_repeat(self, thread: int) -> None:
+        call, _, *arguments = self._call_of(thread)
+        wanted, remaining, stops = self._interrupted[thread]
+        is_repeated = self._bytes_of(thread, call, arguments) == remaining if remaining else call == wanted
+        self._interrupted[thread] = wanted, remaining, stops - 1
+        if is_repeated or stops <= 0:
+            del self._interrupted[thread]
+        if not is_repeated and stops <= 0:
+            self._write(b"interrupted ")
+
+    def _bytes_of(self, thread: int, call: int, arguments: list[int]) -> int:
+        """Return how many bytes one of the `TRANSFERS` is to move; 0 for any other call."""
+        _, address, count, flags = arguments
+        form = self._transfers.get(call)
+        if form == "buffer" or (form == "reception" and flags & socket.MSG_WAITALL):
+            return count
+        if form == "message":
+            address, count = struct.unpack("16xqq", self._read(thread, address, 32).ljust(32, b"\0"))
+        if form in ("vector", "message") and 0 < count <= _VECTORS_MAX:
+            vectors = self._read(thread, address, 16 * count).ljust(16 * count, b"\0")
+            return sum(length for _, length in struct.iter_unpack("QQ", vectors))
+        return 0
+
+    def _examine_call(self, thread: int) -> None:
+        call, _, first, second, third, _ = self._call_of(thread)
+        form = self._forms.get(call)
+        if form == "listing":
+            self._note(b"listed:%d" % thread, os.readlink(_folder_link(thread, first)))
+        elif form == "at":
+            self._examine_path(_absolute(thread, first, self._text_at(thread, second)))
+        elif form in ("link", "link at"):
+            # Later lookups through the link may lie in an ignored folder.
+            folder, name = (_CURRENT_FOLDER, second) if form == "link" else (second, third)
+            link = _absolute(thread, folder, self._text_at(thread, name))
+            self._examine_path(os.path.join(os.path.dirname(link), self._text_at(thread, first)))
+        elif form:
+            path = self._text_at(thread, first)
+            self._examine_path(_absolute(thread, _CURRENT_FOLDER, path))
+            if form == "program":
+                self._note_program(path)
 
     def _examine_start(self, thread: int) -> None:
         """Note the interpreter of a script, which the kernel starts without a further system call."""
@@ -174,9 +257,7 @@ class Tracer:
         if path.startswith(b"/") and os.path.isfile(path):
             self._note(b"started", os.path.normpath(path))
 
-    def _examine_path(self, thread: int, folder: int, path: bytes) -> None:
-        if not path.startswith(b"/"):
-            path = os.readlink(_folder_link(thread, folder)) + b"/" + path
+    def _examine_path(self, path: bytes) -> None:
         # After a link, ``..`` may lead anywhere.
         if b"/.." not in path and self._is_ignored(path):
             return
@@ -209,6 +290,17 @@ class Tracer:
                 if os.write(self._notes, note + b"\0") > len(note):
                     return
             raise SystemExit
+
+
+def _ignores(thread: int, number: int) -> bool:
+    with open(f"/proc/{thread}/status", "rb") as status:
+        masks = re.findall(rb"^Sig(?:Ign|Cgt):\t(\w+)", status.read(), re.MULTILINE)
+    is_ignored, is_caught = (int(mask, 16) >> (number - 1) & 1 for mask in masks)
+    return bool(is_ignored) or (number in _IGNORED_BY_DEFAULT and not is_caught)
+
+
+def _absolute(thread: int, folder: int, path: bytes) -> bytes:
+    return path if path.startswith(b"/") else os.readlink(_folder_link(thread, folder)) + b"/" + path
 
 
 def _folder_link(thread: int, register: int) -> bytes:

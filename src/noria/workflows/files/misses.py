@@ -36,7 +36,7 @@ def report_of(error: BaseException) -> FailureReport:
     try:
         return msgspec.convert(vars(error), FailureReport)
     except msgspec.ValidationError:
-        return FailureReport(scratch=[], lookups=[], absent=[])
+        return FailureReport(scratch=[], lookups=[], absent=[], listed_settings=[], builds={})
 
 
 class MissedPaths:

@@ -22,7 +22,7 @@ from noria.workflows.jail.processes import run_layers
 from noria.workflows.jail.programs import lay_programs
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.stand_ins import StandIns
-from noria.workflows.jail.traces import JobTrace, started_builds
+from noria.workflows.jail.traces import JobTrace, is_interrupted, listed_settings, started_builds
 from noria.workflows.jail.ways import partial_folders
 
 CLOCKED: Final = "/dev/shm"
@@ -61,14 +61,20 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     except RuntimeError as error:
         # On the user's machine, a failed job's scratch files would stay too.
         with suppress(OSError):
-            vars(error).update(_searches(order, scratch, trace))
+            vars(error).update(_searches(order, scratch, trace), is_interrupted=is_interrupted())
         raise
     finally:
         os.umask(umask)
 
 
 def _searches(order: JobOrder, scratch: ScratchSpace, trace: JobTrace) -> FailureReport:
-    return {"scratch": scratch.left(), "lookups": noted_lookups(order["home"]), "absent": trace.absent}
+    return {
+        "scratch": scratch.left(),
+        "lookups": noted_lookups(order["home"]),
+        "absent": trace.absent,
+        "listed_settings": listed_settings(order["home"]),
+        "builds": started_builds(),
+    }
 
 
 def _run_in_project(
@@ -147,7 +153,6 @@ def _run_among_links(
         "measures": measures,
         "changes": [(spelled(name), size, mode, text) for name, size, mode, text in changes],
         **_searches(order, scratch, trace),
-        "builds": started_builds(),
         "appended": [spelled(name) for name in appended],
         "remoded": dict(zip(names_of(remoded), remoded.values(), strict=True)),
         "times": {name: time_ns for name, time_ns in times.items() if time_ns < began_ns},

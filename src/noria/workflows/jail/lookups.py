@@ -54,7 +54,7 @@ def _observe(own, moved, earlier, notes, unread, partial, listings):
             caller = sys._getframe(1).f_globals.get("__name__") or ""
             folder = "." if arguments[0] is None else arguments[0]
             folder = "/proc/self/fd/%d" % folder if isinstance(folder, int) else os.fsdecode(folder)
-            if not caller.startswith(("importlib", "_frozen_importlib", "pkgutil", "pkg_resources")):
+            if not caller.startswith(("importlib", "_frozen_importlib", "pkg_resources")):
                 note(listings, partial.intersection([os.path.realpath(folder)]))
 
     def outside(entries):

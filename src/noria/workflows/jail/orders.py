@@ -20,7 +20,7 @@ REMOVED = -3
 
 HIDDEN_SCRATCH = -8
 """The size in a report of a hidden path in scratch space. It gets no stand-in, since it is often a program's
-own state, which each job makes anew."""
+own state, which each job makes anew. The text of such a file is its `scratch.digest_of`."""
 
 PROGRAMS_MAX = 256
 LOOKUPS_MAX = 20_000
@@ -59,11 +59,17 @@ class FailureReport(TypedDict):
         The outside paths, without endings, at which Python has found no module.
     absent
         The outside paths that any program has looked for in vain.
+    listed_settings
+        The hidden folders in the home folder whose entries it has read.
+    builds
+        The programs of its machine that it has started.
     """
 
     scratch: list[Change]
     lookups: list[str]
     absent: list[str]
+    listed_settings: list[str]
+    builds: dict[str, Build]
 
 
 class JobReport(FailureReport):
@@ -75,8 +81,6 @@ class JobReport(FailureReport):
         Those of each step.
     changes
         The undeclared ones. In the side folder, the content of a file has its index as its name.
-    builds
-        The programs of its machine that it has started.
     appended
         The changed files of which only the new end is there.
     remoded
@@ -89,7 +93,6 @@ class JobReport(FailureReport):
 
     measures: list[list[Measure]]
     changes: list[Change]
-    builds: dict[str, Build]
     appended: list[str]
     remoded: dict[str, int]
     times: dict[str, int]

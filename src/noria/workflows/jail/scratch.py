@@ -6,6 +6,7 @@ stand-ins for them.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shutil
@@ -21,6 +22,7 @@ from noria.workflows.jail.orders import FOLDER, HIDDEN_SCRATCH, Change, Listed
 TEMPORARY: Final = ("/tmp", "/dev/shm")
 LEFT_MAX: Final = 100
 """The upper paths come first, and a later job that reads any of them fails."""
+SETTINGS_BYTES: Final = 64 << 10
 LITTER: Final = re.compile(r"[-_.]noria\b|^(tmp[a-z\d]\w{7}|tmp\.\w{10}|Rtmp\w{6})\b")
 """What programs name after the jail's user, and the random names of Python, mktemp and R."""
 STATE: Final = re.compile(r"(\A|/)\.|cache|\.lock$")
@@ -104,8 +106,9 @@ class ScratchSpace:
             status = os.lstat(path)
             size = FOLDER if stat.S_ISDIR(status.st_mode) else status.st_size
             changes.append((users_name(path, self._users_home), size, status.st_mode & 0o777, ""))
-        hidden = islice(filter(self._is_state, self._found(lambda _: True)), LEFT_MAX)
-        return changes + [(users_name(path, self._users_home), HIDDEN_SCRATCH, 0, "") for path in hidden]
+        for path in islice(filter(self._is_state, self._found(lambda _: True)), LEFT_MAX):
+            changes.append((users_name(path, self._users_home), HIDDEN_SCRATCH, 0, digest_of(path)))
+        return changes
 
     def _found(self, is_wanted: Callable[[str], bool]) -> Iterator[str]:
         """Yield the paths that a step or a stand-in has made, but none at or below an unwanted one."""
@@ -128,6 +131,16 @@ class ScratchSpace:
             return False
         real = os.path.realpath(path)
         return os.path.commonpath([real, self._mount]) in (real, self._mount)
+
+
+def digest_of(path: str) -> str:
+    """Return the hash of a text's start. A folder, or a binary file such as a database, has none."""
+    with suppress(OSError):
+        if os.path.isfile(path):
+            with open(path, "rb") as file:
+                start = file.read(SETTINGS_BYTES)
+            return "" if b"\0" in start else hashlib.sha256(start).hexdigest()
+    return ""
 
 
 def users_name(place: str, users_home: str) -> str:

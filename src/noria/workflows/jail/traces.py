@@ -17,7 +17,7 @@ import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
 from noria.workflows.jail.links import OUTSIDE, real_place
@@ -26,7 +26,7 @@ from noria.workflows.jail.scratch import HOME_STATE, users_name
 
 NOTES: Final = f"{PRIVATE}/trace"
 MACHINES_OWN: Final = (
-    r"/(etc|lib|lib32|lib64|proc|sys|run|var/(cache|db|lib|run)|System|Library|packages|noria)(/|\Z)"
+    r"/(etc|lib|lib32|lib64|proc|sys|run(?!/media)|var/(cache|db|lib|run)|System|Library|packages|noria)(/|\Z)"
     r"|/usr/(?!(local/)?s?bin/)|/dev/(?!shm/)|/var(/tmp)?\Z"
 )
 """Each machine has its own system, which on the user's may be macOS. Only its programs are compared."""
@@ -41,9 +41,12 @@ UNTRACEABLE: Final = (
     "kernel.yama.ptrace_scope to at most 1, or pass --noria-untraced"
 )
 INCOMPLETE: Final = (
-    "it looks for too many paths outside the project, or hides which ones: let it work in the project or in "
-    "a folder from mktemp, or pass --noria-untraced"
+    "its paths outside the project cannot be checked, since it looks for over 20,000, or starts a program "
+    "that hides them, as gpg does: make the rule local, or pass --noria-untraced"
 )
+INTERRUPTED: Final = "tracing has interrupted one of its programs: pass --noria-untraced"
+EXIT_SECONDS: Final = 0.2
+"""The jail keeps its Python for the next job only if the tracer has ended by then."""
 
 
 class JobTrace:
@@ -69,9 +72,11 @@ class JobTrace:
         If a `given` path is missing, the job has removed it, or has yet to make it.
         """
         try:
-            with self._thread:
+            with ExitStack() as stack, self._thread:
                 if self._address:
-                    self._thread.submit(_attach, self._address, _ignored(own)).result()
+                    tracer = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+                    self._thread.submit(_attach, tracer, self._address, _ignored(own)).result()
+                    stack.callback(_await_exit, tracer)
                 yield
         finally:
             missing = set(filter(str.isprintable, _noted("missing")))
@@ -80,6 +85,8 @@ class JobTrace:
             self.absent = sorted(users_name(place, self._users_home) for place in missing)
         if _noted("incomplete"):
             raise RuntimeError(INCOMPLETE)
+        if is_interrupted():
+            raise RuntimeError(INTERRUPTED)
 
     def start(self, spawn: Callable[[], int]) -> int:
         """Call a function that starts a process, and return the id."""
@@ -96,11 +103,11 @@ def _ignored(own: Iterable[str]) -> str:
     return rf"(?s){MACHINES_OWN}|({names})(/|\Z)|{project}(?!.*/{re.escape(OUTSIDE)})(/|\Z)"
 
 
-def _attach(address: str, ignored: str) -> None:
+def _attach(tracer: socket.socket, address: str, ignored: str) -> None:
     prctl = ctypes.CDLL(None).prctl
     prctl(SET_TRACER, ctypes.c_ulong(-1), 0, 0, 0)
     request = json.dumps({"thread": threading.get_native_id(), "ignored": ignored}).encode()
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as tracer, open(NOTES, "ab") as notes:
+    with open(NOTES, "ab") as notes:
         tracer.settimeout(ANSWER_SECONDS)
         try:
             tracer.connect(address)
@@ -114,6 +121,12 @@ def _attach(address: str, ignored: str) -> None:
         raise RuntimeError(UNTRACEABLE)
 
 
+def _await_exit(tracer: socket.socket) -> None:
+    tracer.settimeout(EXIT_SECONDS)
+    with suppress(OSError):
+        tracer.recv(1)
+
+
 def _notes() -> list[tuple[str, str, str]]:
     """Return the kind of each note, a space, and its place."""
     with suppress(FileNotFoundError), open(NOTES, "rb") as file:
@@ -125,10 +138,21 @@ def _noted(wanted: str) -> set[str]:
     return {place for kind, _, place in _notes() if kind == wanted}
 
 
+def is_interrupted() -> bool:
+    """Return whether tracing may have changed what a step does."""
+    return bool(_noted("interrupted"))
+
+
 def listed_places(excused: Collection[str] = ()) -> set[str]:
     """Return the outside folders whose entries the steps have read, except in the `excused` processes."""
     listings = ((kind.partition(":"), place) for kind, _, place in _notes())
     return {place for (kind, _, thread), place in listings if kind == "listed" and thread not in excused}
+
+
+def listed_settings(users_home: str) -> list[str]:
+    """Return the hidden folders in the home folder that the steps have listed, as the user spells them."""
+    hidden = (place for place in listed_places() if place.startswith(os.path.expanduser("~/.")))
+    return sorted(users_name(place, users_home) for place in hidden if place.isprintable())
 
 
 def started_builds() -> dict[str, Build]:

@@ -18,9 +18,10 @@ from noria.workflows.software.settings import collation
 from noria.workflows.software.variables import refuse_read, refuse_set, sent_variables
 
 CORE_QUERY: Final = re.compile(
-    r"\b(detectCores|availableCores|cpu_count|sched_getaffinity|_NPROCESSORS_ONLN)\b"
+    r"(?<![-\w])(detectCores|availableCores|cpu_count|sched_getaffinity|(?:SC)?_NPROCESSORS_ONLN|nproc --all|"
+    r"/proc/cpuinfo)\b"
 )
-"""``nproc`` is not among these, since it follows a rule's threads on every machine."""
+"""A plain ``nproc`` is not among these, since it follows a rule's threads on every machine."""
 
 
 @dataclass(frozen=True, slots=True)

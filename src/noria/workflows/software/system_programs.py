@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Mapping, Set
-from functools import lru_cache
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +28,7 @@ _UTILITIES: Final = """
 UTILITIES: Final = frozenset(_UTILITIES.split())
 """Scripts rely on all versions of these alike: the standard utilities, the programs that pack or fetch data,
 and those that describe the machine. But ``awk`` may be gawk or mawk, and any of them may be BusyBox."""
+SYSTEM_FOLDERS: Final = ("/bin", "/sbin", "/usr/bin", "/usr/sbin", "/usr/local/bin")
 OTHER_BUILD: Final = (
     "it starts {names}, of which its machine has another build than yours: add that to the rule's conda: "
     "file or to --noria-conda. To accept the miners' builds, name yours or its folder in --noria-without"
@@ -39,6 +40,7 @@ def build_reason(builds: Mapping[str, Build], accepted: Set[str]) -> str:
     """Say why a job that has started these `builds` may differ here; nothing if they are `accepted`."""
     if len(builds) > PROGRAMS_MAX:
         return TOO_MANY
+    folders = {*SYSTEM_FOLDERS, *map(os.path.abspath, os.get_exec_path())}
     others = set()
     for path, build in builds.items():
         name = Path(path).name
@@ -48,7 +50,8 @@ def build_reason(builds: Mapping[str, Build], accepted: Set[str]) -> str:
         # A shell here may start another program of this name, which the user has then accepted.
         spellings = {Path(one) for one in (own, shutil.which(name)) if one}
         is_accepted = any(str(one) in accepted or str(one.parent) in accepted for one in spellings)
-        if own and Path(own).is_file() and not is_accepted and _differs(own, build):
+        # A miner chooses the path, and must not have this machine read any large file.
+        if own and str(Path(own).parent) in folders and not is_accepted and _differs(Path(own), build):
             others.add(own)
     return OTHER_BUILD.format(names=some(sorted(others))) if others else ""
 
@@ -59,15 +62,16 @@ def is_utility(path: str) -> bool:
     return folder.endswith("bin") and (name in UTILITIES or name in SHELLS)
 
 
-def _differs(own: str, build: Build) -> bool:
-    if Path(own).name in UTILITIES:
-        return Path(own).resolve().name != build[0]
+def _differs(own: Path, build: Build) -> bool:
+    real = own.resolve()
+    if own.name in UTILITIES:
+        return real.name != build[0] and (own.name == "awk" or "busybox" in (real.name, build[0]))
     try:
-        return _digest(own, Path(own).stat().st_ctime_ns) != build[1]
+        return _digest(str(real), real.stat().st_ctime_ns) != build[1]
     except OSError:
         return True
 
 
-@lru_cache(PROGRAMS_MAX)
+@cache
 def _digest(path: str, _changed_ns: int) -> str:
     return build_of(path)[1]
