@@ -73,6 +73,15 @@ def test_a_path_in_a_variable_is_refused_in_helpers_too(tmp_path, monkeypatch, f
         _session_of(tmp_path, monkeypatch, files)
 
 
+def test_a_path_in_the_project_travels_and_all_others_are_named_at_once(tmp_path, monkeypatch):
+    monkeypatch.setenv("PLOTS", f"{tmp_path}/project/plots")
+    assert "PLOTS" in _session_of(tmp_path, monkeypatch, {}, "ls $PLOTS").variables
+    monkeypatch.setenv("ABOVE", f"{tmp_path}/project/..")
+    monkeypatch.setenv("BOTH", f"{tmp_path}/project/a:/models")
+    with pytest.raises(RuleRefused, match="--envvars ABOVE BOTH, or"):
+        _session_of(tmp_path, monkeypatch, {}, "ls $PLOTS $ABOVE $BOTH")
+
+
 def test_a_script_that_only_a_comment_names_needs_no_variable(tmp_path, monkeypatch):
     monkeypatch.setenv("GH_TOKEN", "x")
     files = {"a.py": "# 'upload.sh' publishes this", "upload.sh": "echo $GH_TOKEN"}

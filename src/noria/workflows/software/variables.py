@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Iterable
 from functools import lru_cache
 from itertools import filterfalse
+from pathlib import Path
 from typing import Final
 
 from noria.primitives.internet.credentials import credential_in
@@ -39,15 +40,14 @@ TOKENS: Final = ("GITHUB_TOKEN", "GITLAB_TOKEN")
 """Snakemake writes these into the URL of a Snakefile from a server, and so into ``workflow.basedir``."""
 TOKEN_LENGTH_MIN: Final = 8
 """Real tokens are longer than this. A short placeholder could match ordinary code by chance."""
-NOT_SENT: Final = "which jobs do not get: pass --envvars {name}, or unset it"
 
 
 def sent_variables(snakefiles: Iterable[str], codes: Iterable[str] = ()) -> dict[str, str]:
     """Return the settings of libraries, and the variables that the workflow sets or some `codes` read."""
     own = _named(SET, snakefiles)
     read = _named(READ, codes).union(filter(LIBRARIES.match, os.environ))
-    # A path means nothing on another machine.
-    settings = {name for name in read if "/" not in os.environ[name]}
+    # Of all paths, only those in the project mean the same on another machine.
+    settings = {name for name in read if "/" not in os.environ[name] or _is_in_project(os.environ[name])}
     values = {name: os.environ[name] for name in settings | own}
     for name in filter(LIBRARIES.match, read - values.keys()):
         # The other options of a list, such as JAVA_TOOL_OPTIONS, still apply.
@@ -59,14 +59,14 @@ def sent_variables(snakefiles: Iterable[str], codes: Iterable[str] = ()) -> dict
 
 def refuse_read(codes: Iterable[str], known: Collection[str]) -> None:
     """Raise `RuleRefused` if a rule's code reads a variable that is not `known` to its job."""
-    if name := min(_named(READ, codes).difference(known), default=""):
-        raise RuleRefused(f"it reads the variable {name}, {NOT_SENT.format(name=name)}")
+    if names := _named(READ, codes).difference(known):
+        raise RuleRefused(f"it reads {_not_sent(names)}")
 
 
 def refuse_set(snakefiles: Iterable[str], known: Collection[str]) -> None:
     """Raise `RuleRefused` if the workflow sets such a variable. Any of its programs may read that."""
-    if name := min(_named(SET, snakefiles).difference(known), default=""):
-        raise RuleRefused(f"the Snakefile sets the variable {name}, {NOT_SENT.format(name=name)}")
+    if names := _named(SET, snakefiles).difference(known):
+        raise RuleRefused(f"the Snakefile sets {_not_sent(names)}")
 
 
 def refuse_tokens(contents: Collection[bytes], declared: Collection[str]) -> None:
@@ -75,6 +75,17 @@ def refuse_tokens(contents: Collection[bytes], declared: Collection[str]) -> Non
         token = os.fsencode(os.environ.get(name, ""))
         if len(token) >= TOKEN_LENGTH_MIN and any(token in content for content in contents):
             raise RuleRefused(f"it has a value with your {name}, which miners would see: unset that")
+
+
+def _is_in_project(value: str) -> bool:
+    is_one_path = value.startswith("/") and os.pathsep not in value
+    return is_one_path and Path(os.path.realpath(value)).is_relative_to(Path.cwd())
+
+
+def _not_sent(names: Collection[str]) -> str:
+    subject, pronoun = ("the variable", "it") if len(names) == 1 else ("the variables", "them")
+    words = " ".join(sorted(names))
+    return f"{subject} {words}, which jobs do not get: pass --envvars {words}, or unset {pronoun}"
 
 
 def _named(pattern: re.Pattern[str], codes: Iterable[str]) -> set[str]:
