@@ -43,7 +43,7 @@ RULES = """
             shell: "if {params.look}; then echo yes; else echo no; fi > {output}"
     rule hides:
         output: touch("hidden")
-        shell: "echo 7 > ~/.seed; echo 1 > ~/.history; echo 1 > ~/.count"
+        shell: "echo 7 > ~/.seed; echo 1 > ~/.history; echo 1 > ~/.count; mkdir ~/.config/echo"
     rule seeks:
         input: "hidden"
         output: "seeks.out"
@@ -51,7 +51,8 @@ RULES = """
     rule remakes:
         input: "hidden"
         output: touch("remakes.out")
-        shell: "echo 1 >> ~/.$(echo yrotsih | rev); cp Snakefile $TMPDIR/{config[left]}"
+        shell: "echo 1 >> ~/.$(echo yrotsih | rev); (cd; cd .config; test -d echo || mkdir echo);"
+            "cp Snakefile $TMPDIR/{config[left]}"
     rule counts:
         input: "hidden"
         output: touch("counts.out")
@@ -81,7 +82,7 @@ def test_a_job_that_misses_what_this_machine_has_fails(tmp_path):
     home = tmp_path / "home"
     sheet = [f"{home}/{name}\n" for name in ("data/a.bam", "data/b.bam", "other/a", "users")]
     files = {"sheet.txt": "".join(sheet), "library.txt": f"{home}/library\n", "writer.py": WRITER}
-    files |= {"../.same/rc": "32\n", "../.edited/ini": "64\n"}
+    files |= {"../.same/rc": "32\n", "../.edited/ini": "64\0"}
     folder = project_with(home, RULES, files | {f"../{name}": "" for name in HOME_FILES})
     (home / ".config/empty").mkdir()
     refused = {
@@ -91,7 +92,7 @@ def test_a_job_that_misses_what_this_machine_has_fails(tmp_path):
         "isolated": f"it looks for '{home}/library'",
         "linked": f"it looks for '{home}/data/a.bam'",
         "lists": "it reads your settings in '~/.config/lab'",
-        "changed": "it reads your settings in '~/.edited/ini'",
+        "changed": "it reads your settings in '~/.edited",
         "counts": f"it uses '{home}/.count'",
         "seeks": f"it uses '{home}/.seed', which an earlier job has left",
         "build": f"it starts '{shutil.which('perl', path='/usr/local/bin:/usr/bin')}', of which its machine",
@@ -99,6 +100,7 @@ def test_a_job_that_misses_what_this_machine_has_fails(tmp_path):
     passed = ["nowhere", "accepted", "state", "defaults", "remakes", "writes"]
     options = *IN_JAIL, "--keep-going", "--noria-without=~/other"
     with tempfile.NamedTemporaryFile(dir="/tmp", prefix="left") as left:
+        shutil.copy(folder / "Snakefile", left.name)
         options += "--config", f"left={Path(left.name).name}"
         done = snakemake(folder, *refused, *passed, *options, HOME=str(home), USER="ada")
     for rule, reason in refused.items():

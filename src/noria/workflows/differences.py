@@ -44,7 +44,7 @@ class MachineDifferences:
     def is_only_interrupted(self, call: JobCall, error: BaseException) -> bool:
         """Return whether tracing has disturbed a failed job, but has shown nothing else against it."""
         is_interrupted = bool(call.order["tracer"]) and vars(error).get("is_interrupted") is True
-        return is_interrupted and not any(missed_by(error).values()) and not self.of_failure(call, error)
+        return is_interrupted and not self.of_report(call, report_of(error))
 
     def _absence(self, call: JobCall, report: FailureReport) -> str:
         # The job has these packages in another place. Compiled ones still search their old folders.

@@ -103,8 +103,8 @@ IN_THE_WAY: Final = (
     "them, name it in --noria-without"
 )
 UNTRACED: Final = (
-    "tracing has interrupted a program of {rule}, so such a job runs again without it. Pass --noria-untraced "
-    "to save the repeat"
+    "tracing has interrupted a program of {rule}, so such a job runs again, and only its first run is "
+    "checked. Pass --noria-untraced to save the repeat"
 )
 REPEATED: Final = "{rule} reads {names}, so it runs again with that. Declare it as input to save the repeat"
 SEARCHED: Final = (

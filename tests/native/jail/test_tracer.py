@@ -67,7 +67,8 @@ def test_signals_neither_fail_a_lookup_nor_lose_their_effect(bench):
     [
         ("os.write(writer, data)", True),
         ("os.writev(writer, [data, data])", True),
-        ("os.write(writer, data[os.write(writer, data) :])", False),
+        ("done = os.write(writer, data); os.write(writer, bytes(len(data) - done))", True),
+        ("os.write(writer, memoryview(data)[os.write(writer, data) :])", False),
     ],
 )
 def test_a_write_that_an_ignored_signal_cuts_short_is_noted(bench, action, is_noted):

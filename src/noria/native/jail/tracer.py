@@ -19,6 +19,7 @@ import os
 import re
 import signal
 import socket
+import stat
 import struct
 from contextlib import suppress
 
@@ -52,11 +53,17 @@ CALLS = {
 TRANSFERS = {
     "write": (1, 64, "buffer"),
     "sendto": (44, 206, "buffer"),
-    "recvfrom": (45, 207, "reception"),
+    "recvfrom": (45, 207, "buffer"),
+    "read": (0, 63, "buffer"),
+    "getrandom": (318, 278, "random"),
     "writev": (20, 66, "vector"),
     "sendmsg": (46, 211, "message"),
+    "recvmsg": (47, 212, "message"),
+    "sendfile": (40, 71, "copy"),
+    "splice": (275, 76, "copy"),
+    "copy_file_range": (326, 285, "copy"),
 }
-"""The same for the calls that wait until they have moved all their bytes, unless a signal arrives."""
+"""The same for the calls that return part of their bytes after a signal."""
 REGISTERS = {"x86_64": (15, 10, 14, 13, 12, 7), "aarch64": (8, 0, 0, 1, 2, 3)}
 """The indexes of a system call's number, result and first four arguments in ``struct user_regs_struct``."""
 PATIENCE_STOPS = 16
@@ -134,9 +141,9 @@ class Tracer:
         processor = os.uname().machine
         column = list(REGISTERS).index(processor)
         self._forms = {row[column]: row[2] for row in CALLS.values()}
-        self._transfers = {row[column]: row[2] for row in TRANSFERS.values()}
+        self._transfers = {row[column]: name for name, row in TRANSFERS.items()}
         self._interrupted: dict[int, tuple[int, int, int]] = {}
-        """For each such thread, its system call, the bytes that remain, and the stops until a note."""
+        """For each such thread, its system call, the address of any bytes that remain, and the stops left."""
         self._indexes = REGISTERS[processor]
         self._registers = (ctypes.c_int64 * 16)()
         self._vector = struct.pack("PN", ctypes.addressof(self._registers), ctypes.sizeof(self._registers))
@@ -202,39 +209,49 @@ class Tracer:
     def _examine_signal(self, thread: int, number: int) -> None:
         """Follow a thread's next system calls, if a signal that it ignores has cut the last one short."""
         call, result, *arguments = self._call_of(thread)
-        remaining = self._bytes_of(thread, call, arguments) - result if result > 0 else 0
-        is_cut = remaining > 0 or (call >= 0 and result == -errno.EINTR)
+        name = self._transfers.get(call)
+        rest = 0
+        if name and result > 0 and _waits_for_all(thread, name, arguments):
+            rest = _address_after(self._buffers_of(thread, call, arguments), result)
+            is_cut = bool(rest) or TRANSFERS[name][2] == "copy"
+        else:
+            is_cut = call >= 0 and result == -errno.EINTR
         if is_cut and _ignores(thread, number):
-            self._interrupted[thread] = call, max(remaining, 0), PATIENCE_STOPS
+            self._interrupted[thread] = call, rest, PATIENCE_STOPS
 
     def _examine_repeat(self, thread: int) -> None:
         call, _, *arguments = self._call_of(thread)
-        wanted, remaining, stops = self._interrupted[thread]
-        is_repeated = self._bytes_of(thread, call, arguments) == remaining if remaining else call == wanted
-        self._interrupted[thread] = wanted, remaining, stops - 1
-        if is_repeated or stops <= 0:
+        wanted, rest, stops = self._interrupted[thread]
+        start = _address_after(self._buffers_of(thread, call, arguments), 0)
+        if start == rest if rest else call == wanted:
             del self._interrupted[thread]
-        if not is_repeated and stops <= 0:
+        elif stops:
+            self._interrupted[thread] = wanted, rest, stops - 1
+        else:
+            del self._interrupted[thread]
             self._write(b"interrupted ")
 
-    def _bytes_of(self, thread: int, call: int, arguments: list[int]) -> int:
-        """Return how many bytes one of the `TRANSFERS` is to move; 0 for any other call."""
-        _, address, count, flags = arguments
-        form = self._transfers.get(call)
-        if form == "buffer" or (form == "reception" and flags & socket.MSG_WAITALL):
-            return count
+    def _buffers_of(self, thread: int, call: int, arguments: list[int]) -> list[tuple[int, int]]:
+        """Return the address and the length of each buffer of a system call."""
+        first, address, count, _ = arguments
+        form = TRANSFERS[self._transfers[call]][2] if call in self._transfers else ""
+        if form == "random":
+            return [(first, address)]
+        if form == "buffer":
+            return [(address, count)]
         if form == "message":
             address, count = struct.unpack("16xqq", self._read(thread, address, 32).ljust(32, b"\0"))
         if form in ("vector", "message") and 0 < count <= _VECTORS_MAX:
-            vectors = self._read(thread, address, 16 * count).ljust(16 * count, b"\0")
-            return sum(length for _, length in struct.iter_unpack("QQ", vectors))
-        return 0
+            return list(
+                struct.iter_unpack("qq", self._read(thread, address, 16 * count).ljust(16 * count, b"\0"))
+            )
+        return []
 
     def _examine_call(self, thread: int) -> None:
         call, _, first, second, third, _ = self._call_of(thread)
         form = self._forms.get(call)
         if form == "listing":
-            self._note(b"listed:%d" % thread, os.readlink(_folder_link(thread, first)))
+            self._note(b"listed:%d" % thread, os.readlink(_descriptor_link(thread, first)))
         elif form == "at":
             self._examine_path(_absolute(thread, first, self._text_at(thread, second)))
         elif form in ("link", "link at"):
@@ -292,6 +309,24 @@ class Tracer:
             raise SystemExit
 
 
+def _waits_for_all(thread: int, name: str, arguments: list[int]) -> bool:
+    """Return whether only a signal explains a short transfer. A pipe or a socket gives just what it has."""
+    descriptor, _, third, fourth = arguments
+    if name == "read":
+        return stat.S_ISCHR(os.stat(_descriptor_link(thread, descriptor)).st_mode)
+    flags = {"recvfrom": fourth, "recvmsg": third}.get(name, socket.MSG_WAITALL)
+    return bool(flags & socket.MSG_WAITALL)
+
+
+def _address_after(buffers: list[tuple[int, int]], count: int) -> int:
+    """Return where the buffers go on after so many bytes; 0 if they end there."""
+    for address, length in buffers:
+        if count < length:
+            return address + count
+        count -= length
+    return 0
+
+
 def _ignores(thread: int, number: int) -> bool:
     with open(f"/proc/{thread}/status", "rb") as status:
         masks = re.findall(rb"^Sig(?:Ign|Cgt):\t(\w+)", status.read(), re.MULTILINE)
@@ -300,10 +335,10 @@ def _ignores(thread: int, number: int) -> bool:
 
 
 def _absolute(thread: int, folder: int, path: bytes) -> bytes:
-    return path if path.startswith(b"/") else os.readlink(_folder_link(thread, folder)) + b"/" + path
+    return path if path.startswith(b"/") else os.readlink(_descriptor_link(thread, folder)) + b"/" + path
 
 
-def _folder_link(thread: int, register: int) -> bytes:
+def _descriptor_link(thread: int, register: int) -> bytes:
     descriptor = ctypes.c_int(register).value
     if descriptor == _CURRENT_FOLDER:
         return b"/proc/%d/cwd" % thread

@@ -22,7 +22,7 @@ from noria.workflows.jail.processes import run_layers
 from noria.workflows.jail.programs import lay_programs
 from noria.workflows.jail.scratch import ScratchSpace
 from noria.workflows.jail.stand_ins import StandIns
-from noria.workflows.jail.traces import JobTrace, is_interrupted, listed_settings, started_builds
+from noria.workflows.jail.traces import JobTrace, listed_settings, started_builds
 from noria.workflows.jail.ways import partial_folders
 
 CLOCKED: Final = "/dev/shm"
@@ -61,7 +61,7 @@ def run_job(order: JobOrder, moved: list[tuple[str, Path]]) -> JobReport:
     except RuntimeError as error:
         # On the user's machine, a failed job's scratch files would stay too.
         with suppress(OSError):
-            vars(error).update(_searches(order, scratch, trace), is_interrupted=is_interrupted())
+            vars(error).update(_searches(order, scratch, trace))
         raise
     finally:
         os.umask(umask)

@@ -20,7 +20,7 @@ REMOVED = -3
 
 HIDDEN_SCRATCH = -8
 """The size in a report of a hidden path in scratch space. It gets no stand-in, since it is often a program's
-own state, which each job makes anew. The text of such a file is its `scratch.digest_of`."""
+own state, which each job makes anew."""
 
 PROGRAMS_MAX = 256
 LOOKUPS_MAX = 20_000
@@ -54,7 +54,8 @@ class FailureReport(TypedDict):
     Attributes
     ----------
     scratch
-        What it has left in the home folder or a temporary one. None of that returns.
+        What it has left in the home folder or a temporary one, with each `scratch.digest_of` as the text.
+        None of that returns.
     lookups
         The outside paths, without endings, at which Python has found no module.
     absent

@@ -22,7 +22,7 @@ from noria.workflows.jail.orders import FOLDER, HIDDEN_SCRATCH, Change, Listed
 TEMPORARY: Final = ("/tmp", "/dev/shm")
 LEFT_MAX: Final = 100
 """The upper paths come first, and a later job that reads any of them fails."""
-SETTINGS_BYTES: Final = 64 << 10
+HASHED_BYTES_MAX: Final = 1 << 20
 LITTER: Final = re.compile(r"[-_.]noria\b|^(tmp[a-z\d]\w{7}|tmp\.\w{10}|Rtmp\w{6})\b")
 """What programs name after the jail's user, and the random names of Python, mktemp and R."""
 STATE: Final = re.compile(r"(\A|/)\.|cache|\.lock$")
@@ -105,7 +105,9 @@ class ScratchSpace:
         for path in islice(self._found(lambda path: not self._is_state(path)), LEFT_MAX):
             status = os.lstat(path)
             size = FOLDER if stat.S_ISDIR(status.st_mode) else status.st_size
-            changes.append((users_name(path, self._users_home), size, status.st_mode & 0o777, ""))
+            changes.append(
+                (users_name(path, self._users_home), size, status.st_mode & 0o777, digest_of(path))
+            )
         for path in islice(filter(self._is_state, self._found(lambda _: True)), LEFT_MAX):
             changes.append((users_name(path, self._users_home), HIDDEN_SCRATCH, 0, digest_of(path)))
         return changes
@@ -134,12 +136,11 @@ class ScratchSpace:
 
 
 def digest_of(path: str) -> str:
-    """Return the hash of a text's start. A folder, or a binary file such as a database, has none."""
+    """Return the hash of a small file; nothing for any other path."""
     with suppress(OSError):
-        if os.path.isfile(path):
+        if os.path.isfile(path) and os.path.getsize(path) <= HASHED_BYTES_MAX:
             with open(path, "rb") as file:
-                start = file.read(SETTINGS_BYTES)
-            return "" if b"\0" in start else hashlib.sha256(start).hexdigest()
+                return hashlib.sha256(file.read(HASHED_BYTES_MAX)).hexdigest()
     return ""
 
 

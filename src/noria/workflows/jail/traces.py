@@ -78,6 +78,10 @@ class JobTrace:
                     self._thread.submit(_attach, tracer, self._address, _ignored(own)).result()
                     stack.callback(_await_exit, tracer)
                 yield
+        except RuntimeError as failure:
+            if _noted("interrupted"):
+                failure.args = (f"{failure}, but {INTERRUPTED}",)
+            raise
         finally:
             missing = set(filter(str.isprintable, _noted("missing")))
             names = set(map(os.path.basename, missing))
@@ -85,8 +89,11 @@ class JobTrace:
             self.absent = sorted(users_name(place, self._users_home) for place in missing)
         if _noted("incomplete"):
             raise RuntimeError(INCOMPLETE)
-        if is_interrupted():
-            raise RuntimeError(INTERRUPTED)
+        if _noted("interrupted"):
+            # Only steps that have reached their end have shown all their lookups, and so may run untraced.
+            error = RuntimeError(INTERRUPTED)
+            vars(error).update(is_interrupted=True)
+            raise error
 
     def start(self, spawn: Callable[[], int]) -> int:
         """Call a function that starts a process, and return the id."""
@@ -136,11 +143,6 @@ def _notes() -> list[tuple[str, str, str]]:
 
 def _noted(wanted: str) -> set[str]:
     return {place for kind, _, place in _notes() if kind == wanted}
-
-
-def is_interrupted() -> bool:
-    """Return whether tracing may have changed what a step does."""
-    return bool(_noted("interrupted"))
 
 
 def listed_places(excused: Collection[str] = ()) -> set[str]:

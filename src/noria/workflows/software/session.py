@@ -71,6 +71,6 @@ class UserSession:
         refuse_set(self._snakefiles, known)
         refuse_read(codes, known)
         names = names_imported_in(codes) | self._imported
-        unsent = {name: value for name, value in variables.items() if name not in self._declared}
+        unsent = {name: value for name, value in variables.items() if name not in (*self._declared, *own)}
         queries = sorted({name for code in codes for name in CORE_QUERY.findall(code)})
         return JobSession(unsent, names, list(reached), queries)

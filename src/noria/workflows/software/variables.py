@@ -45,9 +45,11 @@ TOKEN_LENGTH_MIN: Final = 8
 def sent_variables(snakefiles: Iterable[str], codes: Iterable[str] = ()) -> dict[str, str]:
     """Return the settings of libraries, and the variables that the workflow sets or some `codes` read."""
     own = _named(SET, snakefiles)
-    read = _named(READ, codes).union(filter(LIBRARIES.match, os.environ))
-    # Of all paths, only those in the project mean the same on another machine.
-    settings = {name for name in read if "/" not in os.environ[name] or _is_in_project(os.environ[name])}
+    named = _named(READ, codes)
+    read = named.union(filter(LIBRARIES.match, os.environ))
+    # Only the project has the same path on another machine. A library's path there leads to an environment.
+    settings = {name for name in read if "/" not in os.environ[name]}
+    settings.update(name for name in named if _is_in_project(os.environ[name]))
     values = {name: os.environ[name] for name in settings | own}
     for name in filter(LIBRARIES.match, read - values.keys()):
         # The other options of a list, such as JAVA_TOOL_OPTIONS, still apply.
@@ -78,7 +80,7 @@ def refuse_tokens(contents: Collection[bytes], declared: Collection[str]) -> Non
 
 
 def _is_in_project(value: str) -> bool:
-    is_one_path = value.startswith("/") and os.pathsep not in value
+    is_one_path = value.startswith("/") and not re.search("[:,;]", value)
     return is_one_path and Path(os.path.realpath(value)).is_relative_to(Path.cwd())
 
 
