@@ -35,7 +35,7 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     conda: str | None = _text(
         "A file or folder for rules without conda:, or none for no environment.", "PATH"
     )
-    packages: str | None = _text("Installed Python packages that jobs get beside the imported.", "NAME,...")
+    packages: str | None = _text("Further installed Python packages that jobs get.", "NAME,...")
 
     def __post_init__(self) -> None:
         """Prepare Snakemake, which makes these settings only if the user has chosen this executor."""

@@ -17,6 +17,9 @@ RULES = """
     rule counts:
         output: "counts"
         shell: "env | grep -E '^(MC_CORES|(NUMBA|OMP)_NUM_THREADS)=' | sort > {output}"
+    rule sites:
+        output: "sites"
+        shell: "python3 -c 'import site, sys; print(set(sys.path) & set(site.getsitepackages()))' > {output}"
     rule asks:
         output: "asks"
         shell: "python3 -c 'import os; print(os.cpu_count())' > {output}"
@@ -40,12 +43,14 @@ def test_variables_and_loose_modules_travel_but_settings_are_named(tmp_path):
     folder = project_with(tmp_path, RULES, FILES)
     session = {"LAB_SEED": "3", "PYTHONPATH": str(tmp_path / "modules"), "HOME": str(tmp_path / "home")}
     session |= {"TZ": "Asia/Tokyo", "NUMBA_NUM_THREADS": "5", "OMP_NUM_THREADS": "5"}
-    done = snakemake(folder, "inherits", "counts", "configured", "asks", *IN_JAIL, "--keep-going", **session)
+    rules = "inherits", "counts", "configured", "sites", "asks"
+    done = snakemake(folder, *rules, *IN_JAIL, "--keep-going", **session)
     assert (folder / "inherits").exists(), done.stdout
     assert (folder / "inherits").read_text() == "3 7\ninline\n"
     assert (folder / "counts").read_text() == "NUMBA_NUM_THREADS=5\nOMP_NUM_THREADS=1\n"
     assert "configured failed on Noria: it reads your settings in '~/.config/lab.ini'" in done.stdout
     assert "cannot run asks: its code asks for the number of cores with cpu_count" in done.stdout
+    assert (folder / "sites").read_text() == "set()\n"
     assert "SandboxWarning" not in done.stdout
     assert "runs again" not in done.stdout
     done = snakemake(folder, "asks", *IN_JAIL, "--noria-any-cores")

@@ -31,7 +31,7 @@ from noria.workflows.files.fence import with_contents
 from noria.workflows.files.inputs import normal_name
 from noria.workflows.files.misses import missed_by, report_of
 from noria.workflows.files.side_files import SideFiles, note_scratch
-from noria.workflows.files.undeclared import UndeclaredFiles, key_of
+from noria.workflows.files.undeclared import RECORD, UndeclaredFiles, key_of
 from noria.workflows.jail.changes import UNDECLARED_MAX
 from noria.workflows.jail.guest import run_job
 from noria.workflows.jail.lacks import some
@@ -92,7 +92,7 @@ STALE: Final = (
 )
 NEVER_RETURNED: Final = (
     "An earlier job's version of {names} has not returned: declare it as that rule's output, or delete any "
-    "old version here, and run that rule again"
+    "old version here, and run that rule again. If no job needs that version, delete {record}"
 )
 DISCARDED: Final = (
     "{rule} leaves {names} in its machine's scratch space, so that does not return. If a later rule needs "
@@ -313,7 +313,8 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
         lost = list(filter(self._undeclared.holds, missed_by(error)["files"]))
         if left := list(filter(self._undeclared.is_scratch, lost)):
             return NOT_KEPT.format(names=some(list(map(key_of, left))))
-        return reason_of(error) + (f"\n{NEVER_RETURNED.format(names=some(lost))}" if lost else "")
+        hint = NEVER_RETURNED.format(names=some(lost), record=RECORD)
+        return reason_of(error) + (f"\n{hint}" if lost else "")
 
     def _accept(self, job: Any, call: JobCall, report: JobReport) -> None:
         """Apply the report of a job whose outputs have arrived."""

@@ -216,7 +216,9 @@ def _texts(function: FunctionType, seen: set[FunctionType]) -> Iterator[str]:
         code = pending.pop()
         pending += [one for one in code.co_consts if isinstance(one, CodeType)]
         yield from (f"config[{key}]" for key in _configuration_keys(code))
-        for value in [*code.co_consts, *map(function.__globals__.get, code.co_names)]:
+        # The names include attributes, and a Snakefile's own ``__file__`` is one of Snakemake's modules.
+        names = (name for name in code.co_names if name != "__file__")
+        for value in [*code.co_consts, *map(function.__globals__.get, names)]:
             if isinstance(value, str):
                 yield value
                 if value.isidentifier() and {"environ", "getenv"}.intersection(code.co_names):

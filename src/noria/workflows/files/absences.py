@@ -43,8 +43,8 @@ NOT_KEPT: Final = (
     "output. If jobs can miss it, as they can a cache, name it in --noria-without"
 )
 SETTINGS: Final = (
-    "it reads your settings in {names}, which jobs do not get: move what matters into the rule, and name the "
-    "file in --noria-without"
+    "it reads your settings in {names}, which jobs do not get: move what matters into the rule, and name "
+    "them or their folder in --noria-without"
 )
 UNSENT: Final = (
     "it looks for {names}, which only this machine has: add that to the rule's input or to --noria-files. "

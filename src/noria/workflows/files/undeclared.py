@@ -19,6 +19,7 @@ from noria.workflows.files.inputs import normal_name
 from noria.workflows.files.listing import STATE, ProjectListing
 from noria.workflows.jail.orders import FOLDER, HIDDEN_SCRATCH, REMOVED
 
+RECORD: Final = STATE / "undeclared.json"
 RECORDS_MAX: Final = 100_000
 SCRATCH_MAX: Final = 1000
 """Every job gets a stand-in for each of these, so a workflow's litter must not pile up."""
@@ -58,13 +59,12 @@ class UndeclaredFiles:
 
     def __init__(self, without: Collection[str] = ()) -> None:
         self._without = tuple(f"{key_of(name)}/" for name in without)
-        self._path = STATE / "undeclared.json"
         self._lock = threading.Lock()
         self._records: dict[str, ChangeRecord] = {}
         self._turns: dict[str, int] = {}
         self.turn = 0
         with suppress(OSError, ValueError, TypeError, AttributeError):
-            stored = json.loads(self._path.read_bytes())
+            stored = json.loads(RECORD.read_bytes())
             self._records = {
                 name: ChangeRecord(int(size), int(time_ns), int(mode), *map(str, texts))
                 for name, (size, time_ns, mode, *texts) in stored.items()
@@ -170,7 +170,7 @@ class UndeclaredFiles:
     def _store(self, records: dict[str, ChangeRecord]) -> None:
         self._records = records
         STATE.mkdir(parents=True, exist_ok=True)
-        write_atomically(self._path, json.dumps(records).encode(), sync="nothing")
+        write_atomically(RECORD, json.dumps(records).encode(), sync="nothing")
 
     def _snapshot(self) -> dict[str, ChangeRecord]:
         with self._lock:

@@ -7,6 +7,7 @@ failed import would so take its fallback unnoticed. Only the client knows whethe
 from __future__ import annotations
 
 import os
+import site
 import sys
 from collections.abc import Collection
 from contextlib import suppress
@@ -29,8 +30,7 @@ def _observe(own, moved, earlier, notes, unread, partial, listings):
     import os, sys
     from importlib.machinery import BuiltinImporter, FrozenImporter, PathFinder
 
-    if unread.get(sys.prefix) in sys.path:
-        sys.path.remove(unread[sys.prefix])
+    sys.path[:] = [entry for entry in sys.path if entry not in unread.get(sys.prefix, ())]
     own = tuple(folder + "/" for folder in own + (sys.prefix, sys.base_prefix))
     noted = set()
     # The program may replace these functions later.
@@ -134,8 +134,11 @@ def observe_imports(variables: dict[str, str], partial: Collection[str], *, lack
     moved = f"{project}/{ASIDE}/"
     earlier = tuple(f"{folder}/{name}/" for folder in TEMPORARY for name in os.listdir(folder))
     bases = [os.path.expanduser("~/.local")]
-    # The jail's Python must not search a folder that the user's own ignores.
-    unread = {sys.prefix: _site_in(bases[0], sys.version_info.minor)} if lacks_user_site else {}
+    # The jail's Python must not take the packages of its machine's owner, which may have other versions.
+    # Nor must it search a folder that the user's own ignores.
+    unread = {sys.prefix: [one for one in site.getsitepackages() if one not in sys.path]}
+    if lacks_user_site:
+        unread[sys.prefix].append(_site_in(bases[0], sys.version_info.minor))
     arguments = (project, *JAILS_OWN), moved, earlier, NOTES, unread, frozenset(partial), LISTINGS
     os.mkdir(FOLDER)
     module = Path(FOLDER, "sitecustomize.py")
@@ -147,10 +150,10 @@ def observe_imports(variables: dict[str, str], partial: Collection[str], *, lack
     # Rules often replace that variable, so the module also lies in each user site.
     if (carried := variables.get("PYTHONUSERBASE", "")).startswith(f"{project}/{STATE}/"):
         bases.append(carried)
-    for site in (_site_in(base, minor) for base in bases for minor in MINOR_VERSIONS):
-        os.makedirs(site, exist_ok=True)
+    for folder in (_site_in(base, minor) for base in bases for minor in MINOR_VERSIONS):
+        os.makedirs(folder, exist_ok=True)
         with suppress(FileExistsError):
-            os.symlink(module, f"{site}/usercustomize.py")
+            os.symlink(module, f"{folder}/usercustomize.py")
 
 
 def _site_in(base: str, minor: int) -> str:
