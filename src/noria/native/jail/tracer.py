@@ -223,7 +223,8 @@ class Tracer:
         call, _, *arguments = self._call_of(thread)
         wanted, rest, stops = self._interrupted[thread]
         start = _address_after(self._buffers_of(thread, call, arguments), 0)
-        if start == rest if rest else call == wanted:
+        is_repeat = (start == rest) if rest else (call == wanted)
+        if is_repeat:
             del self._interrupted[thread]
         elif stops:
             self._interrupted[thread] = wanted, rest, stops - 1
