@@ -22,7 +22,11 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     labels: str | None = _text("Use only machines with all these labels.", "LABEL,...")
     connect: str | None = _text("The servers that rules may reach.", "HOST[:PORT],...")
     files: str | None = _text("Files and folders that every job gets beside its input.", "PATH,...")
-    without: str | None = _text("Undeclared folders, settings and programs that jobs may miss.", "PATH,...")
+    without: str | None = _text(
+        "Undeclared paths and programs that jobs may miss. Naming HOME, /tmp or a folder above the project "
+        "only lets them list it in part.",
+        "PATH,...",
+    )
     any_paths: bool = field(
         default=False, metadata={"help": "Accept outputs that show a jail's path for an outside file."}
     )

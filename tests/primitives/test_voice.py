@@ -19,7 +19,7 @@ CLIENT = (
     *("batch", "childchain/client", "client", "datasets/client", "inference/streaming", "joblib.py"),
     *("market/requester", "native/client", "oracle/client", "pool", "work", "workflows"),
 )
-ELSEWHERE = re.compile(r"guest|work/(carried/|science_patches/|science_forms|pool/)")
+ELSEWHERE = re.compile(r"guest|workflows/jail/|work/(carried/|science_patches/|science_forms|pool/)")
 """This code runs in sandboxes, in jails, or also in nodes."""
 OTHER_WAYS = re.compile(
     r"warnings\.(warn|warn_explicit|showwarning)\(.*"

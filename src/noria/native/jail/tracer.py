@@ -7,7 +7,24 @@ call fail with ``EINTR``, and a shell then takes an existing file for missing.
 Tracing has one effect of its own: a signal that a process ignores, such as the end of a child, interrupts its
 waiting system call. Most programs then ask for the rest. The tracer notes if one does not.
 
-This module runs in the jail, with only the standard library. `docs/protocol/native.md` has its messages.
+The tracer counts towards the call's limits. If it dies, so do the traced processes. Yama's ``ptrace_scope``
+must be at most 1. This module runs in the jail, with only the standard library, and has never run on AArch64.
+
+The protocol:
+
+1. The call sends one packet to `ADDRESS`, with a descriptor for notes. The packet is a JSON object with the
+   id of a ``thread``, and a regular expression for the start of ``ignored`` paths.
+2. The tracer attaches, and answers with a seccomp filter, or closes the connection. The thread installs that.
+3. For the thread and all that it starts, the tracer appends each new note: a kind, a space, a path and a zero
+   byte.
+
+The kinds of notes:
+
+- ``missing``: A lookup, or a new link, has not found this real path.
+- ``listed:THREAD``: That thread has read the folder's entries.
+- ``started``: A program or a script's interpreter is started by this absolute path.
+- ``interrupted``: A thread has not asked for the rest. This is missed if another thread takes the signal.
+- ``incomplete``: There are over `NOTES_MAX` notes, or a process has hidden its memory.
 """
 
 from __future__ import annotations
