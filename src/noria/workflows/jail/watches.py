@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import os
 import struct
-from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -21,7 +20,7 @@ READ_EVENTS: Final = ACCESS | CLOSE_READ | DELETE_SELF | MOVE_SELF | ONESHOT
 FILE_EVENTS: Final = READ_EVENTS | MODIFY | CLOSE_WRITE
 """Only a file's first event matters: a program that replaces a file may then read it."""
 EVENT: Final = struct.Struct("iIII")
-"""It ends with the length of a name, which only the event of a folder's entry has."""
+"""It ends with the length of a name, which is 0, since only files are watched."""
 
 
 class Watches:
@@ -35,7 +34,7 @@ class Watches:
         self._first: dict[str, int] = {}
 
     def add(self, name: str, events: int) -> None:
-        """Watch a path."""
+        """Watch a file."""
         if self._descriptor is None:
             self._descriptor = _checked(self._library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
         number = self._library.inotify_add_watch(self._descriptor, os.fsencode(name), ctypes.c_uint32(events))
@@ -45,7 +44,7 @@ class Watches:
         """Return the first event of each path that has had one."""
         with suppress(BlockingIOError):
             while self._descriptor is not None:
-                for number, mask in _own_events(os.read(self._descriptor, 1 << 16)):
+                for number, mask, _, _ in EVENT.iter_unpack(os.read(self._descriptor, 1 << 16)):
                     # A queue that has overflowed ends so.
                     if number < 0:
                         raise RuntimeError("it has used more undeclared files than its machine can note")
@@ -69,16 +68,6 @@ def notes_listings(folder: str) -> bool:
     os.utime(folder, ns=(0, 0))
     os.listdir(folder)
     return bool(os.stat(folder).st_atime_ns)
-
-
-def _own_events(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yield the watch and the mask of each event, except those of a watched folder's entries."""
-    start = 0
-    while start < len(data):
-        number, mask, _, length = EVENT.unpack_from(data, start)
-        start += EVENT.size + length
-        if not length:
-            yield number, mask
 
 
 def _checked(result: int) -> int:

@@ -67,10 +67,11 @@ class UserSession:
         reached = self._reached(frozenset([*files, *files_imported_in(texts)]))
         codes = [*texts, *reached.values()]
         variables = self._common | sent_variables((), codes)
-        known = {*self._declared, *variables, *own}
+        given = {*self._declared, *own}
+        known = given.union(variables)
         refuse_set(self._snakefiles, known)
         refuse_read(codes, known)
         names = names_imported_in(codes) | self._imported
-        unsent = {name: value for name, value in variables.items() if name not in (*self._declared, *own)}
+        unsent = {name: value for name, value in variables.items() if name not in given}
         queries = sorted({name for code in codes for name in CORE_QUERY.findall(code)})
         return JobSession(unsent, names, list(reached), queries)

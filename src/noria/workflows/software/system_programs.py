@@ -46,9 +46,10 @@ def build_reason(builds: Mapping[str, Build], accepted: Set[str]) -> str:
         name = Path(path).name
         if not is_plain_path(path) or name in SHELLS:
             continue
-        own = shutil.which(path) or shutil.which(name)
+        first = shutil.which(name)
+        own = shutil.which(path) or first
         # A shell here may start another program of this name, which the user has then accepted.
-        spellings = {Path(one) for one in (own, shutil.which(name)) if one}
+        spellings = {Path(one) for one in (own, first) if one}
         is_accepted = any(str(one) in accepted or str(one.parent) in accepted for one in spellings)
         # A miner chooses the path, and must not have this machine read any large file.
         if own and str(Path(own).parent) in folders and not is_accepted and _differs(Path(own), build):
