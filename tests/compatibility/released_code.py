@@ -15,6 +15,7 @@ COMMIT_4 = "144357cd"
 COMMIT_5 = "0d8796d8"
 COMMIT_6 = "7db0d9d2"
 COMMIT_7 = "0efde242"
+COMMIT_8 = "0b9d2e0e"
 
 
 def unpack_release(commit, folder):
