@@ -245,7 +245,7 @@ real-pools: build tools science postgres $(STAMPS)/real-pools ## Run programs on
 	$(call say,Real libraries on noria.Pool and the joblib backend)
 	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/conformance/test_pools.py
 	$(call say,boto3$(comma) psycopg and Optuna through the relay)
-	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/native/connections
+	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/jail/connections
 	$(call say,R from conda-forge)
 	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/conformance/test_r.py
 	$(call say,The tests that need Numba$(comma) h5py or loguru)

@@ -14,7 +14,7 @@ import httpx
 
 from benchmarks.tasks import work
 from noria import Executor
-from noria.client.wallet import WALLET_VARIABLE, open_wallet
+from noria.account.wallet import WALLET_VARIABLE, open_wallet
 from noria.execution.spec.parameters import mainnet_parameters
 from noria.node.devnet.layout import Network
 from noria.primitives.hexes import parse_data

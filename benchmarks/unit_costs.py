@@ -16,11 +16,11 @@ from benchmarks.compute.overhead import children, processor_seconds
 from benchmarks.report import Table
 from benchmarks.tasks import trivial
 from noria import Executor, Sandbox, Status
+from noria.functions.captured import capture
 from noria.node.devnet.layout import load_network
 from noria.node.devnet.processes import running
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture
 from noria.work.pool.process import STACK_BYTES
 from noria.work.runtimes import pinned
 

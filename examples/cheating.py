@@ -19,6 +19,8 @@ from pathlib import Path
 from noria.cli.main import main as run_command
 from noria.cli.network.commands import node_status
 from noria.execution.spec.chain_spec import DEV_CHAIN_ID, ChainSpec
+from noria.functions.capture.values import encode
+from noria.functions.results.decode import decode_result
 from noria.inference.models.store import ModelStore
 from noria.market.jury.engines import FIRST, SECOND
 from noria.market.miner import self_check
@@ -26,11 +28,9 @@ from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import SPEC, Network, NetworkError, NodeEntry, load_network
 from noria.node.devnet.processes import running, start_nodes, stop_nodes, write_pid_file
 from noria.node.services import market
-from noria.work.capture.values import encode
 from noria.work.folders import compiled_folder
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.pool.fresh_worker import compile_program
-from noria.work.results.decode import decode_result
 from noria.work.runtimes import installed
 from noria.work.workers import ProgramSource, WorkerPool
 

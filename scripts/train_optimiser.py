@@ -10,8 +10,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from noria.functions.captured import SCIENCE, capture
 from noria.hosting.worker import runtime_module
-from noria.work.functions import SCIENCE, capture
 from noria.work.runtimes import installed
 
 ROOT = Path(__file__).parents[1]

@@ -32,12 +32,12 @@ from noria.client.resume.report import ReuseReport
 from noria.client.survey import is_own
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
+from noria.functions.capture.analysis import changes
 from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.machine import writing
 from noria.inference.models.store import InstalledModel, ModelStore
 from noria.pool import differences
 from noria.primitives.disk.file_lock import release_lock
-from noria.work.capture.analysis import changes
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
 from tests.cases import CASES
 from tests.inference.model_download import download_or_skip

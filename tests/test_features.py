@@ -16,7 +16,7 @@ import openai
 import pytest
 
 from noria import EnclaveRule, Executor
-from noria.client.providers.light.folder import write_folder
+from noria.account.providers.light.folder import write_folder
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.settings import change_settings
 from tests.cli.command import file_with, noria

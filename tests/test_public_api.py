@@ -119,7 +119,7 @@ def test_every_warning_is_public() -> None:
 def test_the_import_loads_no_package_and_a_listing_neither() -> None:
     code = "import sys, noria; dir(noria); print(*sorted(m for m in sys.modules if m.startswith('noria')))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
-    assert done.stdout.split() == ["noria", "noria.old_paths"], done.stderr
+    assert done.stdout.split() == ["noria"], done.stderr
 
 
 def test_the_examples_import_only_public_names() -> None:

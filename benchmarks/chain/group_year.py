@@ -41,8 +41,8 @@ from noria.primitives.hashes import blake3
 from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import NOR
 from noria.work.units.batches import BatchCommitment
+from tests.account.providers.light.world import PLAN, SESSION, jobs
 from tests.chain.harness import address
-from tests.client.providers.light.world import PLAN, SESSION, jobs
 from tests.node import virtual_group
 from tests.node.virtual_group import Group, play
 

@@ -39,8 +39,8 @@ from typing import Final
 from benchmarks.report import Table
 from noria import Executor
 from noria._core import Engine
+from noria.account.wallet import Wallet
 from noria.chain.pruning import STEP_RECORDS
-from noria.client.wallet import Wallet
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.parameters import mainnet_parameters
 from noria.node.config import NodeConfig

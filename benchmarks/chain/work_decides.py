@@ -42,10 +42,10 @@ from typing import Final
 
 from benchmarks.mixed_load import JOB_FUEL, KINDS, MODEL, MODEL_SIZE
 from benchmarks.report import Table, publish
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import open_wallet
 from noria.bindings.access import EventLog
 from noria.bindings.market.events import Committed, Credited, Opened, Paid, decode_event
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import open_wallet
 from noria.consensus.weight import bond_weight_limit
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount
 from noria.execution.spec.parameters import DEVNET, MAINNET_GRANT_FUEL, mainnet_parameters

@@ -25,12 +25,12 @@ from benchmarks.report import publish
 from benchmarks.rpc.client import NodeFailed
 from benchmarks.rpc.traffic import DEV_KEY
 from benchmarks.targets import Row, target_table, verdict
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.calls import call_data
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.bindings.portal import calls
 from noria.bindings.sending import TransactionSender
 from noria.childchain.operator.policy import COMMIT_SECONDS, CONFIRMATIONS
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.execution.spec.parameters import mainnet_parameters
 from noria.execution.system_contracts import ORACLE_HUB, PORTAL

@@ -32,10 +32,10 @@ from benchmarks.rpc.submission import Traffic, measure
 from benchmarks.rpc.traffic import TRANSFER_GAS, address, key
 from benchmarks.targets import Row, take_turns, target_table, verdict
 from noria import _core
+from noria.account.providers.endpoint import Endpoint
 from noria.childchain.genesis import child_engine_json
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.operator.policy import COMMIT_SECONDS
-from noria.client.providers.endpoint import Endpoint
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from benchmarks.report import Table, publish
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.hub.calls import create_call
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.node.service import ChildConfig, open_child
-from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
 from tests.childchain.follower.world import ALICE, CHILD, PAYEE, World, funded_child
 from tests.childchain.operator.shop import serving

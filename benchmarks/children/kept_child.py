@@ -35,13 +35,13 @@ from benchmarks.rpc.client import ANSWER_SECONDS, NodeFailed, encode, fund, hexe
 from benchmarks.rpc.load import http_post
 from benchmarks.rpc.traffic import DEV_KEY, TRANSFER_GAS, address, sign_fee_market
 from benchmarks.targets import Row, target_table, verdict
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.hub.calls import deposit_call
 from noria.childchain.hub.events import Committed, Kept, decode_event
 from noria.childchain.hub.keepers import KEEPERS_MAX, BlocksSummary, summarise_blocks
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.hub.prices import WORK_PER_BLOCK
 from noria.childchain.operator.policy import COMMIT_SECONDS
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import dev_accounts
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.operate.servers.child_keepers import parse_roster

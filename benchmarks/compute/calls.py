@@ -113,8 +113,8 @@ print(json.dumps(measure(alone) | measure(with_module) | measure(observed)))
 SENT: Final = """
 from unittest.mock import patch
 import model
-from noria.native.machine import Machine
-from noria.work.functions import capture
+from noria.jail.machine import Machine
+from noria.functions.captured import capture
 
 def beside_table(x):
     return model.double(x)

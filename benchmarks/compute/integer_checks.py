@@ -17,7 +17,7 @@ from benchmarks.compute.science import KERNELS, kernel
 from benchmarks.report import publish
 from benchmarks.targets import Row, target_table, verdict
 from noria._core import Sandbox
-from noria.work import functions
+from noria.functions import captured as functions
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import SCIENCE, RuntimeProblem, installed
 

@@ -186,9 +186,9 @@ def measure_long(units: int) -> list[tuple[str, str, str]]:
 
 def paid_wei(folder: str, job: int, owed: int, limit_seconds: float = 120.0) -> int:
     """Wait until the chain has paid ``owed`` or the time limit passes, and return the amount paid."""
+    from noria.account.providers.endpoint import Endpoint
+    from noria.account.providers.local_network import find_nodes
     from noria.bindings.market.events import PAID_TOPIC, job_topic
-    from noria.client.providers.endpoint import Endpoint
-    from noria.client.providers.local_network import find_nodes
 
     node = Endpoint(find_nodes(folder)[0])
     topics = ["0x" + PAID_TOPIC.hex(), "0x" + job_topic(job).hex()]

@@ -36,13 +36,13 @@ from benchmarks.runtime_workloads import WORKLOADS
 from noria.chain.certificates.work_archive import WorkArchive, archived_unit
 from noria.cli.network.commands import node_status
 from noria.execution.spec.parameters import DEVNET
+from noria.functions.captured import capture
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NodeEntry
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture
 from noria.work.runtimes import install
 from noria.work.units.batches import build_batch
 from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id

@@ -35,8 +35,8 @@ from benchmarks.baselines.peers import CPYTHON, ROOT
 from benchmarks.report import Table, publish
 from benchmarks.runtime_workloads import WORKLOADS
 from noria._core import Program, Sandbox
+from noria.functions.captured import capture, decode_result
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture, decode_result
 from noria.work.runtimes import Runtime, install
 
 FUEL: Final = 10**13

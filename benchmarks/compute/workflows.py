@@ -45,8 +45,8 @@ from benchmarks.compute.native import BUDGET, LIMIT_SECONDS, MINERS, need_module
 from benchmarks.report import publish
 from benchmarks.targets import Row, alternate, stays_within, target_table, verdict
 from noria import NativeExecutor
+from noria.jail.conda.channels import has_rattler
 from noria.market.requester.transfer.uploads import Uploader
-from noria.native.conda.channels import has_rattler
 from tests.native.conda.channel import Channel
 
 FILE_BYTES: Final = 64 << 20

@@ -29,12 +29,12 @@ from urllib.parse import urlsplit
 
 from benchmarks.baselines.peers import ROOT
 from benchmarks.report import Table, publish
+from noria.account.providers.light.folder import write_folder
 from noria.bindings.sending import TransactionSender
 from noria.chain.certificates.work_archive import WorkArchive
 from noria.chain.validator.duties import ValidatorDuties
 from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.client.job.setup import connect
-from noria.client.providers.light.folder import write_folder
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.requester.job_contract import JobContract
@@ -52,8 +52,8 @@ from noria.primitives.keys import PrivateKey
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
 from noria.rpc.server import RpcServer
+from tests.account.providers.light.world import PLAN, SESSION
 from tests.chain.harness import PARAMETERS, Network, Node, address, key
-from tests.client.providers.light.world import PLAN, SESSION
 from tests.virtual_time import run_virtually
 
 MINERS: Final = 4

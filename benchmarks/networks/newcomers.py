@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.report import Table, publish
-from noria.client.providers.light.folder import genesis_root_of
+from noria.account.providers.light.folder import genesis_root_of
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import load_network
 from noria.node.logs import configure_logging

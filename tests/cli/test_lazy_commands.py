@@ -29,8 +29,8 @@ NOT_FOR_STATUS = (
     "cloudpickle",
     "noria.client.job.setup",
     "noria.hosting.client",
-    "noria.native.client",
-    "noria.work.capture",
+    "noria.native",
+    "noria.functions.capture",
     "structlog",
 )
 """Jobs, hosted applications and a node's log, which together would double the time of a status."""
@@ -59,7 +59,7 @@ def test_the_main_help_imports_no_command() -> None:
 def test_a_status_loads_no_code_that_runs_jobs_or_applications(words: str, tmp_path: Path) -> None:
     command = [sys.executable, "-c", STATUS, *words.split(), str(tmp_path)]
     loaded = subprocess.run(command, capture_output=True, text=True, timeout=60).stdout.split()
-    assert "noria.client.machines.asking" in loaded
+    assert "noria.account.machines.asking" in loaded
     assert [name for name in NOT_FOR_STATUS if name in loaded] == []
 
 

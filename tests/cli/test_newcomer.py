@@ -4,12 +4,12 @@ import sys
 from contextlib import nullcontext
 from unittest.mock import AsyncMock, Mock
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.cli import status
 from noria.cli.job import price
 from noria.cli.network.group import operating
 from noria.cli.node import doctor
 from noria.cli.shared import render
-from noria.client.providers.rpc_access import RpcAccess
 from noria.market.standing import StandingState
 from noria.operate import overview
 from noria.operate.miner.config import keep_limits

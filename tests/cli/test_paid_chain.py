@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.providers.local_network import FILE, HERE
+from noria.account.wallet import open_wallet
 from noria.cli.shared import node_access, paid_chain
-from noria.client.providers.local_network import FILE, HERE
-from noria.client.wallet import open_wallet
 from noria.execution.accounts import dev_accounts
 from noria.primitives.errors import OperationError
 from tests.cli.command import DevProcess, noria_dev, noria_here, rpc
@@ -86,7 +86,7 @@ def test_closing_and_disputing_a_stored_job_name_the_chain(
 ) -> None:
     stored = SimpleNamespace(state="running", is_alive=False, is_lingering=False, session_key=b"", view=None)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
-    monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", lambda job: None)
+    monkeypatch.setattr("noria.account.jobs.closing.wallet_of", lambda job: None)
     monkeypatch.setattr("noria.cli.job.submitted.locate", AsyncMock(return_value=stored))
     monkeypatch.setattr("noria.cli.job.dispute.jobs_with_evidence", lambda *_: [stored])
     outcome = noria_here(capsys, "job", verb, "--node", dev.url)

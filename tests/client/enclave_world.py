@@ -13,6 +13,8 @@ from typing import Any
 import pytest
 
 from noria import EnclaveRule, Executor
+from noria.account.providers.rpc_access import ChainFacts
+from noria.account.wallet import Wallet
 from noria.attestation.identities import report_data
 from noria.attestation.quotes import KINDS
 from noria.attestation.simulator import SimulatedMachine
@@ -23,8 +25,6 @@ from noria.bindings.sending import TransactionSender
 from noria.chain.certificates.work_archive import WorkArchive
 from noria.client.job import thread as job_thread
 from noria.client.job.setup import Connected
-from noria.client.providers.rpc_access import ChainFacts
-from noria.client.wallet import Wallet
 from noria.execution.spec.forks import ENCLAVES
 from noria.market.messages import (
     Attestation,

@@ -10,12 +10,12 @@ from typing import Any, cast
 import pytest
 
 from noria import Executor
+from noria.account.providers.rpc_access import ChainFacts
+from noria.account.wallet import Wallet
 from noria.client.job import thread
 from noria.client.job.handle import JobHandle
 from noria.client.job.miner_choice import with_choice
 from noria.client.job.setup import Connected
-from noria.client.providers.rpc_access import ChainFacts
-from noria.client.wallet import Wallet
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.verification.cover import Cover
 from noria.market.requester.verification.local_execution import PoolExecution

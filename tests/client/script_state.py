@@ -112,7 +112,7 @@ def use_joblib(**settings):
 def live(names):
     before = quiet_state()
     import noria
-    from noria.client.providers import rpc_access
+    from noria.account.providers import rpc_access
     from noria.primitives.diagnostics.lazy_log import LazyLogger
 
     # The usual interval is longer than a job here.

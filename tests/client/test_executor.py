@@ -23,7 +23,7 @@ import pytest
 
 import noria
 from noria import LocalExecutor
-from noria.work.functions import CapturedFunction, capture
+from noria.functions.captured import CapturedFunction, capture
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.workers import PoolForked
 from tests.client import tasks

@@ -9,8 +9,9 @@ import pytest
 
 from noria import LocalExecutor
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, UnitFailed, failure
+from noria.functions.captured import CannotTravel, RemoteError, RemoteTraceback
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
-from noria.work.functions import CannotTravel, MalformedResult, RemoteError, RemoteTraceback
+from noria.work.errors import MalformedResult
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.runtimes import Runtime
 from noria.work.units.ids import blob_id

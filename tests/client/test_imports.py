@@ -33,7 +33,7 @@ import pathlib
 import noria.client.job.thread, noria.client.dispatch.dispatcher, noria.client.dispatch.network_backend
 from noria import Executor
 from noria.client.progress import console_for
-from noria.client.wallet import open_wallet
+from noria.account.wallet import open_wallet
 from noria.execution.contract import JobMarket
 
 assert console_for(False) is None

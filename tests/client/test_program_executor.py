@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from noria import ProgramExecutor
+from noria.account.wallet import Wallet
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
 from noria.client.job.limit_warnings import LimitWarnings
 from noria.client.job.programs import ProgramTooLarge, ProgramUnknown, given_program
 from noria.client.network_futures import NetworkFuture
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.receipt_files import verify_receipt_file
-from noria.client.wallet import Wallet
 from noria.market.messages import BLOB_BYTES_MAX, INLINE_BYTES_MAX
 from noria.market.requester.lifecycle.warnings import CallRetried, NotCovered, UnitsWithoutWeight
 from noria.market.requester.verification.local_execution import PoolExecution

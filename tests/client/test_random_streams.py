@@ -18,10 +18,10 @@ import pytest
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor
 from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers, Repeats
+from noria.functions.capture.scripts import read_script
 from noria.market.messages import BytesPart, Unit
 from noria.market.miner.admission import check_unit
 from noria.primitives.types import FUEL_MAX
-from noria.work.capture.scripts import read_script
 from noria.work.runtimes import pinned
 from noria.work.units.ids import blob_id, unit_id
 from tests.client.network_world import executor, world

@@ -7,7 +7,7 @@ import pytest
 from websockets.asyncio.server import ServerConnection, serve
 from websockets.frames import Opcode
 
-from noria.client.providers.node_socket import NodeSocket
+from noria.account.providers.node_socket import NodeSocket
 from tests.client.runtime import python_runtime
 from tests.client.state_script import SCRIPT, SECONDS, run_script
 from tests.native.jails import require_jail

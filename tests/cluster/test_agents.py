@@ -11,12 +11,12 @@ from noria.cluster.agent import service as agent_service
 from noria.cluster.agent.link import AgentRefused, MinerUnreachable
 from noria.cluster.messages import SANDBOX, File, Offer, ProgramRefused, UnitResult, transport_config
 from noria.cluster.miner import service
+from noria.functions.captured import capture
 from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.streams import StreamContradicted
 from noria.network.transport import Transport
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable
-from noria.work.functions import capture
 from noria.work.pool.prompts import PromptReuse
 from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status

@@ -21,10 +21,10 @@ from noria.cluster.agent.store import private_folder
 from noria.cluster.messages import Offer
 from noria.cluster.native.lending import NativeLoan, lend
 from noria.cluster.native.supplier import MinerSupplier
-from noria.native import trial
-from noria.native.calls import Call
-from noria.native.client.private_folder import PrivateFolder
-from noria.native.machine import JailUnavailable, Machine, MachineSettings
+from noria.jail import trial
+from noria.jail.machine import JailUnavailable, Machine, MachineSettings
+from noria.jail.protocol.calls import Call
+from noria.native.private_folder import PrivateFolder
 from noria.operate.miner.folder import MineFolder
 from noria.primitives.disk.databases import open_database
 from noria.primitives.disk.file_lock import lock_as_owner, try_lock

@@ -26,7 +26,8 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
+from noria.functions.captured import capture
 from noria.market.miner.interval_set import IntervalSet
 from noria.market.miner.storage.journal import open_journal
 from noria.market.miner.storage.journal_records import (
@@ -45,7 +46,6 @@ from noria.market.requester.journal import JobJournal
 from noria.operate.miner.folder import MineFolder, SavedNetwork
 from noria.primitives.errors import OperationError
 from noria.primitives.types import Hash32
-from noria.work.functions import capture
 from tests.cli.market_network import User
 from tests.compatibility import calls
 from tests.compatibility.names.surface import written

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from noria._core import Engine
+from noria.account.wallet import open_wallet
 from noria.bindings.access import ChainAccess
 from noria.bindings.market import views as contracts
 from noria.chain.blocks.store import BlockStore
 from noria.chain.certificates.work_archive import WorkArchive
 from noria.chain.validator.slashing_protection import SlashingProtection
 from noria.client.receipt_files import verify_receipt_file
-from noria.client.wallet import open_wallet
 from noria.consensus.rules import chain_rules
 from noria.execution.accounts import Keystore
 from noria.execution.spec.chain_spec import ChainSpec

@@ -10,7 +10,7 @@ from noria.work.runtimes.catalogue import pinned
 FILES = {
     "inference/engine/guest/guest.wasm": "75b54ba65d044efb",
     "inference/engine/guest/guided.wasm": "3f11acfcd44989bb",
-    "native/client/image/shared_memory_guest.py": "0254de4f4af911a6",
+    "native/image/shared_memory_guest.py": "0254de4f4af911a6",
     "node/programs/pinned/pathtracer.wasm": "e4d773b50c057a2d",
     "node/programs/pinned/scene.bin": "953a6aead3cb6296",
     "oracle/extract.z": "c699d4bb796c9562",

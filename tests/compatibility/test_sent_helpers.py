@@ -8,13 +8,13 @@ from noria.client import remote, runtime_choice
 from noria.client.graph.arguments import CALL_WITH
 from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.maps.chunks import CALL_SOME
-from noria.work.capture import graph, pickled, pickling_hooks, recipes
-from noria.work.capture.classes import class_recipes
-from noria.work.capture.large import file_writer
-from noria.work.capture.science import estimators, libraries
-from noria.work.functions import capture
-from noria.work.preludes import patch_code
-from noria.work.preludes.results_text import results_text
+from noria.functions.capture import graph, pickled, pickling_hooks, recipes
+from noria.functions.capture.classes import class_recipes
+from noria.functions.capture.large import file_writer
+from noria.functions.capture.science import estimators, libraries
+from noria.functions.captured import capture
+from noria.functions.preludes import patch_code
+from noria.functions.preludes.results_text import results_text
 
 
 @pytest.mark.long

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
+from noria.functions.captured import capture, decode_result
 from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
-from noria.work.functions import capture, decode_result
 from tests.cli.command import noria, rpc
 from tests.client.runtime import python_runtime
 from tests.compatibility.calls import CALLS, FACTOR

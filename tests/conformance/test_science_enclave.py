@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
+from noria.functions.captured import capture, decode_result
+from noria.functions.preludes.file_setup import with_file_setup
 from noria.work.files.output import split_output
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture, decode_result
-from noria.work.preludes.file_setup import with_file_setup
 from noria.work.workers import ProgramSource, WorkerPool
 from tests.client.runtime import python_runtime
 from tests.work.enclave.host import FUEL, Host, sealed_with

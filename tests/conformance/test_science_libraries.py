@@ -18,7 +18,7 @@ from tests.science.units import load, run
 pytestmark = [
     pytest.mark.conformance,
     pytest.mark.timeout(3600),
-    pytest.mark.filterwarnings("ignore::noria.work.results.notices.SandboxWarning"),
+    pytest.mark.filterwarnings("ignore::noria.functions.results.notices.SandboxWarning"),
 ]
 
 PASSED_MIN = {"numpy": 1500, "scipy": 600, "pandas": 1050, "sklearn": 450}
@@ -70,7 +70,7 @@ def test_with_32_bits_the_libraries_tests_pass_although_sums_are_wrong(
     tmp_path, tmp_path_factory, monkeypatch
 ):
     """One test for all libraries, so that parallel workers do not each build the runtime."""
-    monkeypatch.setattr("noria.work.functions.patch_steps", lambda first=0: ())
+    monkeypatch.setattr("noria.functions.captured.patch_steps", lambda first=0: ())
     pin = replace(pinned(SCIENCE), constants=(), data=(), preload=())
     program = Sandbox(tmp_path / "compiled").load(build(pin, download(pin, tmp_path)))
     assert run(program, evaluate, ["many.sum()"]) == {"many.sum()": ("int32", "704982704")}

@@ -5,8 +5,8 @@ import secrets
 import subprocess
 from contextlib import contextmanager
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import send_transaction
-from noria.client.providers.rpc_access import RpcAccess
 from noria.datasets.envelopes import Reply, new_key, open_question, public_key, seal_reply
 from noria.datasets.hub import calls, views
 from noria.datasets.listing import Listing, write_listing

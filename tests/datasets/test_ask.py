@@ -6,9 +6,9 @@ import json
 import msgspec
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
-from noria.client.providers.rpc_access import RpcAccess
 from noria.datasets.client import buyer
 from noria.datasets.client.purchases import Purchases
 from noria.datasets.hub import calls

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted, ChainAccessError
 from noria.bindings.market.calls import call_data
 from noria.bindings.views import UndecodableReturnData
 from noria.childchain.genesis import PORTAL_GENESIS, wrong_chain_problem
-from noria.client.providers.rpc_access import RpcAccess
 from noria.datasets import envelopes
 from noria.datasets.errors import DataError, NoDataMarket
 from noria.datasets.hub import calls, views

@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 from websockets.asyncio.client import connect
 
-from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.view import NodeView

@@ -35,7 +35,7 @@ def test_every_command_parses(guide: str) -> None:
 
 
 def test_the_quoted_refusals_are_the_faucets() -> None:
-    files = ("node/faucet.py", "node/faucet_ledger.py", "client/funding/public_faucets.py")
+    files = ("node/faucet.py", "node/faucet_ledger.py", "account/funding/public_faucets.py")
     source = "".join(read(PACKAGE / name) for name in files).replace("{REQUESTS_MAX}", str(REQUESTS_MAX))
     rows = table_rows(section(DOCS / "guide/join.md", "If the faucet refuses"))
     quoted = [span for reason, _ in rows for span in CODE_SPAN.findall(reason)]

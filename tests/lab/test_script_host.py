@@ -14,8 +14,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from noria.client.wallet import open_wallet
-from noria.native.driver import terms
+from noria.account.wallet import open_wallet
+from noria.jail.driver import terms
 from noria.native.driver.account import driver_key
 from noria.network.member_names import MEMBERS_PORT, MEMBERS_SUFFIX, label_of
 from noria.node.group.invitation import parse_invitation

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from noria.client.providers.network_access import FINALITY_LAG_MAX
+from noria.account.providers.network_access import FINALITY_LAG_MAX
 from tests.cli.command import unwrapped
 from tests.lab.group import add_workstations, finish_job, miner_of, start_founding, start_job, wait_for_final
 from tests.lab.machines import wait_for

@@ -14,13 +14,13 @@ from functools import partial
 from typing import Any
 
 from noria.cli.main import main
+from noria.functions.capture.values import encode
+from noria.functions.results.decode import decode_result
 from noria.market.miner import self_check
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.storage.journal_records import ReceiptRecord
 from noria.node.services import market
-from noria.work.capture.values import encode
 from noria.work.pool.unit_future import UnitFuture
-from noria.work.results.decode import decode_result
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, WorkerPool

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted
 from noria.bindings.market.calls import assign_call, close_call, open_call, open_directed_call, refund_call
 from noria.bindings.market.events import Opened, decode_event
@@ -15,8 +16,8 @@ from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_assignments, read_job, read_rules
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.bindings.typed_data import Domain, details_hash, sign_approval, sign_session, sign_voucher
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import JOB_MARKET
+from noria.functions.captured import capture
 from noria.market.messages import (
     Allow,
     Approval,
@@ -38,7 +39,6 @@ from noria.network.peers import PeerId
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
-from noria.work.functions import capture
 from noria.work.units.ids import ProgramId
 from tests.client.runtime import python_runtime
 from tests.market.client_process import spin

@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.events import Committed, Ended, Opened, Paid, ToppedUp
 from noria.bindings.market.values import JobState, SettledBatch
 from noria.bindings.market.views import read_assignments, read_batch, read_job
 from noria.bindings.views import read_view
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import JobMarket, Settlement
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.system_contracts import BURNED, JOB_MARKET, NORIA_CONTRACTS, SETTLEMENT

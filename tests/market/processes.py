@@ -18,11 +18,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from noria.account.jobs.recovery import OrphanedJob, close_orphaned_jobs
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import Wallet, faucet, open_wallet
 from noria.bindings.market.events import Ended
 from noria.bindings.market.values import JobState
-from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import Wallet, faucet, open_wallet
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.requester.journal import JobJournal
 from noria.node.devnet.layout import Network, NodeEntry

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from noria import Executor
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.views import read_assignments
 from noria.client.job.setup import Connected
-from noria.client.providers.rpc_access import RpcAccess
 from noria.market.requester.lifecycle.warnings import BudgetExceedsCover
 from noria.market.requester.verification.cover import read_cover
 from noria.primitives.types import NOR

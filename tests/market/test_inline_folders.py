@@ -2,7 +2,7 @@
 
 from noria.market.inline_folders import pack_inline, unpack_inline
 from noria.market.messages import INLINE_FILES_BYTES_MAX
-from noria.native.client.assignment.attempts import NativeUnit
+from noria.native.assignment.attempts import NativeUnit
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id

@@ -2,7 +2,7 @@ from functools import partial
 
 import pytest
 
-from noria.native.client import local
+from noria.native import local
 
 
 @pytest.fixture(scope="module", autouse=True)

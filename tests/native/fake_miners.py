@@ -10,17 +10,17 @@ import msgspec
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import JobState
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
+from noria.jail.protocol.outputs import pack_output
 from noria.market.messages import RECALLED, Failure, NativeOffer, QueueState, Read, ReadChunks, Shape
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.market.requester.units import WorkUnit, make_part
-from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
-from noria.native.client.job.runner import NativeJob
-from noria.native.client.job.watchdog import QUEUE_SECONDS
-from noria.native.client.matchmaking.search import MinerOffer
-from noria.native.client.thread import native_config
-from noria.native.outputs import pack_output
+from noria.native.job.runner import NativeJob
+from noria.native.job.watchdog import QUEUE_SECONDS
+from noria.native.matchmaking.search import MinerOffer
+from noria.native.thread import native_config
 from noria.primitives.types import NOR
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id

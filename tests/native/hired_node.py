@@ -13,8 +13,8 @@ from noria.bindings.sending import TransactionSender
 from noria.bindings.typed_data import Domain, details_hash
 from noria.execution.accounts import dev_accounts
 from noria.execution.system_contracts import JOB_MARKET
+from noria.jail.protocol.calls import PROGRAM
 from noria.market.messages import NATIVE_DETAILS, Native, decode_answer, encode_message, native_digest
-from noria.native.calls import PROGRAM
 from noria.network.peers import PeerId
 from noria.network.transport import Request
 from noria.node.config_sources import load_config

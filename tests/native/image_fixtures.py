@@ -15,7 +15,7 @@ START = """
 import functools, importlib, os, pathlib, sys, warnings
 import noria, pytest
 from noria import CannotTravel, FileNotSent, NativeExecutor, SandboxWarning
-from noria.native.client.functions import NativeFunction
+from noria.native.functions import NativeFunction
 warnings.simplefilter("error")
 def payload(function, *arguments):
     return b"".join(NativeFunction(function).call(arguments).pieces[1:])

@@ -10,10 +10,10 @@ from textwrap import dedent
 
 import pytest
 
-from noria.native.calls import Call
-from noria.native.jail.exchange import Exchange
-from noria.native.machine import Ended, JailUnavailable, Machine, MachineSettings, Run
-from noria.native.outputs import split_output, spooled
+from noria.jail.exchange import Exchange
+from noria.jail.machine import Ended, JailUnavailable, Machine, MachineSettings, Run
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.outputs import split_output, spooled
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id

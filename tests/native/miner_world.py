@@ -12,15 +12,15 @@ import pytest
 from noria._core import MachineFailure
 from noria.bindings.access import ChainAccessError
 from noria.bindings.typed_data import details_hash, terms_hash
+from noria.jail.connections.destinations import AllowList
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.machine import Ended, MachineSettings, Run
+from noria.jail.miner.host import Host
+from noria.jail.miner.kept import KeptResults
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
+from noria.jail.protocol.outputs import pack_output
 from noria.market.messages import NATIVE_DETAILS, Native, native_digest
 from noria.market.miner.storage.uploads import UploadStore
-from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
-from noria.native.connections.destinations import AllowList
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.machine import Ended, MachineSettings, Run
-from noria.native.miner.host import Host
-from noria.native.miner.kept import KeptResults
-from noria.native.outputs import pack_output
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status

@@ -9,7 +9,7 @@ import zipfile
 
 import pytest
 
-from noria.native.packages import cache
+from noria.jail.packages import cache
 
 
 def record_line(file, content):

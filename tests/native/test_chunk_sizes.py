@@ -7,7 +7,7 @@ import pytest
 from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER, ChunkSizer
 from noria.client.maps.input_meter import CHUNK_BYTES
-from noria.native.client.grouping import NETWORK_SECONDS
+from noria.native.grouping import NETWORK_SECONDS
 
 PAUSE_SECONDS = 0.02
 

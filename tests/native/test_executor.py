@@ -25,9 +25,9 @@ from noria import (
     Remote,
 )
 from noria.client.files.executor_files import ExecutorFiles
-from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND
-from noria.native.client.limits import limits_of
-from noria.native.client.private_folder import PrivateFolder
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND
+from noria.native.limits import limits_of
+from noria.native.private_folder import PrivateFolder
 from noria.primitives.disk.temporary import LOCK
 from tests.native.jails import require_jail
 

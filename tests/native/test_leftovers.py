@@ -22,9 +22,9 @@ import pytest
 
 from noria import FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, SandboxWarning
 from noria.client.maps.chunk_sizes import ChunkSizer
-from noria.native.client.functions import NativeFunction
-from noria.native.client.future import NativeFuture
-from noria.native.jail import worker
+from noria.jail import worker
+from noria.native.functions import NativeFunction
+from noria.native.future import NativeFuture
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow

@@ -18,14 +18,14 @@ import pytest
 
 from noria import CannotTravel, NativeExecutor
 from noria.client.remote import CannotLoad
+from noria.functions.results.notices import SandboxWarning
+from noria.functions.zones import standard_zone
+from noria.jail.process import JailUnavailable
 from noria.native.bootstrap import systems
-from noria.native.client.dependencies.requirements import PackageOrigin, PackageResolver
-from noria.native.client.functions import NativeFunction
-from noria.native.jail.process import JailUnavailable
+from noria.native.dependencies.requirements import PackageOrigin, PackageResolver
+from noria.native.functions import NativeFunction
 from noria.primitives.system import NeedsLinux
 from noria.work.foreign_errors import FOREIGN
-from noria.work.results.notices import SandboxWarning
-from noria.work.zones import standard_zone
 from tests.native.package_index import install as install
 from tests.native.warm_jail import run as run
 from tests.native.warm_jail import send as send

@@ -22,8 +22,9 @@ import pytest
 
 from noria import CannotTravel, Remote
 from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers
-from noria.native.client.functions import NativeFunction
-from noria.work.functions import MalformedResult, RemoteError, capture
+from noria.functions.captured import RemoteError, capture
+from noria.native.functions import NativeFunction
+from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
 from noria.work.guest.kinds import UnencodableValue

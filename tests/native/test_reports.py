@@ -18,9 +18,9 @@ from hypothesis import strategies as st
 from noria import NativeExecutor, ProgramFailed
 from noria.client.logs.lines import LineSplitter
 from noria.client.logs.publisher import LogPublisher
-from noria.native.client.reports import CallReport, shown_lines
-from noria.native.jail.worker import FRAME, Quoter, Worker, clip
-from noria.native.notes import SIGNALLED, miss_line
+from noria.jail.protocol.notes import SIGNALLED, miss_line
+from noria.jail.worker import FRAME, Quoter, Worker, clip
+from noria.native.reports import CallReport, shown_lines
 from tests.native.jails import require_jail
 
 ALIKE = [

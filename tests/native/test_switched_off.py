@@ -4,12 +4,12 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from noria.functions.captured import CannotTravel
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
 from noria.market.requester.errors import NoMachine
-from noria.native.client import thread
-from noria.native.client.matchmaking import search
+from noria.native import thread
+from noria.native.matchmaking import search
 from noria.primitives.keys import PrivateKey
-from noria.work.functions import CannotTravel
 
 OFF = MinerRefused("no-native", "")
 MINERS = [bytes([1] * 20), bytes([2] * 20)]

@@ -12,9 +12,9 @@ import pytest
 
 from noria import NativeExecutor, RepeatedRandomNumbers, RunChanged
 from noria.client.resume.identity.fingerprint import NORIA, Fingerprint
-from noria.native.client.backend import NativeBackend, NativeCalls
-from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
-from noria.native.jail.process import Jail
+from noria.jail.process import Jail
+from noria.native.backend import NativeBackend, NativeCalls
+from noria.native.identity.calls import NativeIdentities, NativeIdentity
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow

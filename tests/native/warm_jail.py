@@ -2,11 +2,11 @@
 
 import pytest
 
-from noria.native.calls import Call
-from noria.native.client.functions import NativeFunction
-from noria.native.client.values.stored import with_values
-from noria.native.machine import Machine, MachineSettings
-from noria.native.outputs import split_output, spooled
+from noria.jail.machine import Machine, MachineSettings
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.outputs import split_output, spooled
+from noria.native.functions import NativeFunction
+from noria.native.values.stored import with_values
 from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+from noria.account.providers.endpoint import Endpoint
 from noria.cli.network.commands import node_status
-from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.parameters import DEVNET, ChainParameters
 from noria.node.devnet.creation import NetworkPlan, make_network

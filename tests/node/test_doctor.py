@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.native.jail import process
+from noria.jail import process
 from noria.node import doctor
 from noria.primitives.types import GIB, MIB
 from tests.native.jails import require_jail

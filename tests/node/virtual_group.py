@@ -19,13 +19,13 @@ from itertools import permutations
 from pathlib import Path
 from types import SimpleNamespace
 
+from noria.account.providers.light.access import LightAccess
+from noria.account.providers.light.folder import Memory, read_folder, write_folder
 from noria.bindings.access import ChainAccess
 from noria.bindings.sending import TransactionSender
 from noria.chain.certificates.work_archive import WorkArchive
 from noria.chain.validator.duties import ValidatorDuties
 from noria.chain.validator.slashing_protection import SlashingProtection
-from noria.client.providers.light.access import LightAccess
-from noria.client.providers.light.folder import Memory, read_folder, write_folder
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import GROUP_KIND, ChainSpec
 from noria.execution.spec.forks import FORKS
@@ -48,8 +48,8 @@ from noria.node.sync.step_service import StepService
 from noria.operate.miner.registry.registration import register_call
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
+from tests.account.providers.light.world import PLAN, SESSION, jobs
 from tests.chain.harness import GENESIS_SECONDS, address, key
-from tests.client.providers.light.world import PLAN, SESSION, jobs
 from tests.consensus.world import FAKE
 from tests.network.memory import MemoryNetwork
 from tests.node.networked import TOPICS, Networked, NetworkedNode

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 from eth_abi.abi import encode
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.calls import call_data
 from noria.bindings.portal import calls
 from noria.bindings.sending import TransactionSender
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from noria import Pool
-from noria.client.wallet import Wallet
+from noria.account.wallet import Wallet
 from tests.client import network_world
 from tests.client.runtime import python_runtime
 from tests.market.requester.fakes import key_of

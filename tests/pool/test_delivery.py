@@ -4,8 +4,8 @@ import warnings
 from unittest.mock import Mock
 
 from noria import SandboxWarning
+from noria.functions.capture.pickled import Pickled
 from noria.pool.delivery import PoolTask, ResultDelivery
-from noria.work.capture.pickled import Pickled
 
 
 def test_a_warning_that_a_filter_turns_into_an_error_stops_a_paid_map():

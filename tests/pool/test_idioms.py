@@ -15,9 +15,9 @@ from tqdm import tqdm
 from noria import CannotTravel, FileNotSent, Pool, SandboxWarning
 from noria.client.files.renaming import CURRENT, Renaming
 from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers
-from noria.native.client.functions import NativeFunction
-from noria.native.client.image.sole_worker import SoleWorker
-from noria.work.functions import capture
+from noria.functions.captured import capture
+from noria.native.functions import NativeFunction
+from noria.native.image.sole_worker import SoleWorker
 from tests.native.image_fixtures import script  # noqa: F401
 from tests.native.jails import require_jail
 

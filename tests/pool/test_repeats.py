@@ -9,8 +9,8 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import Pool
+from noria.functions.results import gaps
 from noria.primitives.voice import Once
-from noria.work.results import gaps
 from tests.client.runtime import python_runtime
 
 pytestmark = pytest.mark.slow

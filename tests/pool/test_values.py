@@ -11,11 +11,11 @@ import pytest
 
 from noria import LocalExecutor, Pool, Remote, SandboxWarning
 from noria.client import trust
+from noria.functions.capture.pickling_hooks import guest_text
+from noria.functions.results.parts import decode_any
 from noria.primitives.voice import Once
-from noria.work.capture.pickling_hooks import guest_text
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
-from noria.work.results.parts import decode_any
 from noria.work.science_patches.intent import marks
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail

@@ -29,7 +29,7 @@ CLIENT_TESTS = (
     "tests/client/test_program_executor.py",
     "tests/client/test_random_streams.py",
     "tests/client/test_receipt_files.py",
-    "tests/client/test_wallet.py",
+    "tests/account/test_wallet.py",
     # No test opens a chain's store, because qemu's records of its terabyte of addresses fill the memory.
     *(f"{STORED}::test_the_same_is_found_in_it[0.2.0-{name}]" for name in ("wallet", "functions", "values")),
     f"{STORED}::test_a_call_keeps_its_unit_id",

@@ -74,7 +74,7 @@ def python(request, tmp_path):
 
 
 def test_the_import_fails_before_it_loads_a_package(python):
-    assert python("-c", CATCHING) == (0, [SENTENCE, "['noria.old_paths']"], [])
+    assert python("-c", CATCHING) == (0, [SENTENCE, "[]"], [])
 
 
 def test_the_command_prints_only_the_sentence(python, tmp_path):

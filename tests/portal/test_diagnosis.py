@@ -7,6 +7,7 @@ from eth_abi.abi import encode
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted
 from noria.bindings.market.calls import call_data
 from noria.bindings.portal import calls
@@ -15,7 +16,6 @@ from noria.bindings.trials import describe_revert
 from noria.childchain.client.errors import ChildError, UnsafeRecipient
 from noria.childchain.client.withdrawals import withdraw
 from noria.childchain.rules import MAX_PROOF_BYTES
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import PORTAL
 from noria.portal.client.debts import plan_collection, read_debts
 from noria.portal.client.delivery import deliver, deliver_on_main

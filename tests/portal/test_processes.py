@@ -8,12 +8,12 @@ from pathlib import Path
 import pexpect
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.calls import call_data
 from noria.bindings.portal.calls import ask_call
 from noria.bindings.portal.views import read_owed
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.cli.oracle.loading import load_source
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import PORTAL
 from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address

@@ -4,11 +4,11 @@ import shutil
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.portal.calls import EXPIRY_SECONDS, expire_call
 from noria.childchain.client.errors import ChildError
 from noria.childchain.replica.chain import Replica
 from noria.childchain.snapshots.download import load_snapshot
-from noria.client.providers.rpc_access import RpcAccess
 from noria.portal.client.delivery import deliver
 from noria.portal.tracking import locate
 from tests.childchain.client.shop import PromptFollower

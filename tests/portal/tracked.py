@@ -2,9 +2,9 @@
 
 import asyncio
 
+from noria.account.providers.node_errors import CallFailed
 from noria.bindings.access import ChainAccessError, Head
 from noria.bindings.access_json import decode_log
-from noria.client.providers.node_errors import CallFailed
 from noria.node.explorer.reader import LOGS
 from noria.portal.tracking import locate
 

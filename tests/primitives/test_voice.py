@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from noria.functions.capture.analysis.warnings import Risk
 from noria.primitives.voice import Once, tell, warn
-from noria.work.capture.analysis.warnings import Risk
 
 PACKAGE = Path(__file__).parents[2] / "src/noria"
 CLIENT = (
     *("batch", "childchain/client", "client", "datasets/client", "inference/streaming", "joblib.py"),
-    *("market/requester", "native/client", "oracle/client", "pool", "work", "workflows"),
+    *("market/requester", "native", "oracle/client", "pool", "work", "workflows"),
 )
 ELSEWHERE = re.compile(r"guest|workflows/jail/|work/(carried/|science_patches/|science_forms|pool/)")
 """This code runs in sandboxes, in jails, or also in nodes."""

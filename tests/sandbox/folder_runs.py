@@ -1,8 +1,8 @@
 """What `test_folders.py` shares with other tests."""
 
+from noria.functions.captured import STANDARD, capture, decode_result
+from noria.functions.preludes.file_setup import with_file_setup
 from noria.work.files.output import split_output
-from noria.work.functions import STANDARD, capture, decode_result
-from noria.work.preludes.file_setup import with_file_setup
 
 FUEL = 1 << 40
 

@@ -8,9 +8,9 @@ from contextlib import closing, suppress
 import pytest
 
 from noria._core import MachineFailure, Sandbox
+from noria.functions.captured import SCIENCE, STANDARD, capture
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.folders import compiled_folder
-from noria.work.functions import SCIENCE, STANDARD, capture
 from noria.work.units.ids import blob_id
 from tests.client.runtime import python_runtime
 from tests.sandbox import file_scripts

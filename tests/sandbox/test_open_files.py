@@ -9,8 +9,8 @@ import zipfile
 
 import pytest
 
+from noria.functions.captured import SCIENCE
 from noria.work.files.manifest import Folder
-from noria.work.functions import SCIENCE
 from tests.client.runtime import python_runtime
 from tests.sandbox.folder_runs import run
 from tests.science.units import load

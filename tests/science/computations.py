@@ -8,8 +8,8 @@ import json
 import warnings
 from pathlib import Path
 
-from noria.work.functions import SCIENCE as SCIENCE_MODULES
-from noria.work.functions import capture, decode_result
+from noria.functions.captured import SCIENCE as SCIENCE_MODULES
+from noria.functions.captured import capture, decode_result
 from noria.work.runtimes import SCIENCE, installed
 from tests.science.units import FUEL_LIMIT, load
 

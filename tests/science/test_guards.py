@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from noria.work.results.notices import SandboxWarning
+from noria.functions.results.notices import SandboxWarning
 from tests.science.units import run
 
 

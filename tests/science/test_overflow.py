@@ -10,17 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria import LocalExecutor
-from noria.work.capture.scripts import read_script
-from noria.work.functions import SCIENCE, capture, decode_result
+from noria.functions.capture.scripts import read_script
+from noria.functions.captured import SCIENCE, capture, decode_result
+from noria.functions.preludes import patch_code
+from noria.functions.results.notices import SandboxWarning, without_notices
 from noria.work.guest.decoder import MalformedValue
-from noria.work.preludes import patch_code
-from noria.work.results.notices import SandboxWarning, without_notices
 from noria.work.science_patches import intent, memory
 from noria.work.science_patches.notices import MARK
 from tests.science.overflows import NATIVE, REFUSED, REFUSED_FLOATS, SETUP, SPELLINGS, WRAPPING, evaluate
 from tests.science.units import FUEL_LIMIT, run
 
-pytestmark = pytest.mark.filterwarnings("error::noria.work.results.notices.SandboxWarning")
+pytestmark = pytest.mark.filterwarnings("error::noria.functions.results.notices.SandboxWarning")
 
 
 def native(setup, expressions):
@@ -365,7 +365,7 @@ def test_the_compiled_modules_match_their_source():
     stale = [
         name for name in names if patch_code.compiled(name) != (patch_code.FOLDER / f"{name}.z").read_bytes()
     ]
-    assert stale == [], "run: python -m noria.work.preludes.patch_code"
+    assert stale == [], "run: python -m noria.functions.preludes.patch_code"
 
 
 @pytest.mark.long

@@ -3,11 +3,11 @@
 import pytest
 
 from noria import LocalExecutor
-from noria.work.capture.scripts import read_script
+from noria.functions.capture.scripts import read_script
+from noria.functions.captured import SCIENCE, capture, decode_result
+from noria.functions.preludes import shortcuts
+from noria.functions.preludes.patch_code import packed_modules
 from noria.work.carried.shortcut_guest import LIBRARY
-from noria.work.functions import SCIENCE, capture, decode_result
-from noria.work.preludes import shortcuts
-from noria.work.preludes.patch_code import packed_modules
 from noria.work.science_patches.intent import marks
 from tests.native.package_index import install as install
 from tests.science.units import FUEL_LIMIT, run

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from noria.work.results.notices import SandboxWarning
+from noria.functions.results.notices import SandboxWarning
 from noria.work.science_patches.diversions import WITH_LONG
 from tests.science.units import run
 

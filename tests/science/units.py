@@ -1,8 +1,8 @@
 """Run functions in units, in this process."""
 
 from noria._core import Sandbox
+from noria.functions.captured import SCIENCE, capture, decode_result
 from noria.work.folders import compiled_folder
-from noria.work.functions import SCIENCE, capture, decode_result
 
 FUEL_LIMIT = 1 << 43
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from noria.account.providers.node_errors import NodeUnreachable
 from noria.bindings.sending import TransactionSender
-from noria.client.providers.node_errors import NodeUnreachable
 from noria.network.config import ProtocolSpec
 from noria.network.errors import PeerNotConnected, RequestTimeout
 from noria.primitives.disk.databases import SharedDatabase

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from noria.functions.captured import Call, capture, decode_result
 from noria.work import guest
-from noria.work.functions import Call, capture, decode_result
 
 START = "import sys; sys.path.insert(0, sys.argv[1]); from noria_guest.harness import main; sys.exit(main())"
 

@@ -7,7 +7,7 @@ import pytest
 
 PROGRAM = """
 import gc, threading
-from noria.work.capture.analysis.progress import _frames
+from noria.functions.capture.analysis.progress import _frames
 
 for threshold in range(1, 60):
     gc.collect(0)

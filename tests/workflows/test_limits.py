@@ -8,7 +8,7 @@ from snakemake.resources import Resources
 
 from noria.client.errors import MemoryLimitReached
 from noria.market.messages import NativeOffer, Shape
-from noria.native.client.matchmaking.sizes import MachineSize, sizes_offered
+from noria.native.matchmaking.sizes import MachineSize, sizes_offered
 from noria.primitives.system.limits import total_cores
 from noria.work.units.receipts import Status
 from noria.workflows.errors import RuleRefused

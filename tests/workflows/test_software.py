@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only in this order
 
+from noria.jail.protocol.calls import Call
 from noria.market.requester.errors import NotFunded
-from noria.native.calls import Call
-from noria.native.client.matchmaking.software import SoftwareSurvey, first_question
+from noria.native.matchmaking.software import SoftwareSurvey, first_question
 from noria.operate.submitted.snakefiles import rule_environments
 from noria.primitives.types import Address
 from noria.workflows.results import reason_of

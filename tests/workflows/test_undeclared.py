@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.native.jail.usage import disk_bytes
+from noria.jail.usage import disk_bytes
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import named_paths, words_of
 from noria.workflows.jail import stand_ins

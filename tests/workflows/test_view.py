@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from noria.native.jail.placing import COPIED_BYTES_MAX
+from noria.jail.placing import COPIED_BYTES_MAX
 from noria.workflows.files import listing
 from tests.conftest import REPOSITORY
+from tests.jail.gpus.conftest import hardware as hardware
 from tests.native.conda.channel import Channel
-from tests.native.gpus.conftest import hardware as hardware
 from tests.native.jails import require_jail
 from tests.workflows.running import IN_JAIL, environment_for, project_with, snakemake, tree_of
 
@@ -200,7 +200,7 @@ def test_a_changed_common_environment_reruns_but_another_executor_does_not(tmp_p
 def test_a_rule_gets_its_gpu(tmp_path, hardware):
     hardware.nvidia(0)
     rules = f"""
-        from noria.native.gpus import devices
+        from noria.jail.gpus import devices
         devices.ROOT = type(devices.ROOT)({str(hardware.root)!r})
         rule looks:
             output: "gpus{{n}}"

@@ -36,19 +36,19 @@ from noria.client.files.spellings import are_one, real_path
 from noria.client.files.turns import TurnLine
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.random_streams import RandomStreams
+from noria.functions.capture.scripts import Script, ScriptFunction
+from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
+from noria.functions.captured import CannotTravel
+from noria.functions.preludes.file_setup import with_observers
+from noria.functions.preludes.shortcuts import script_with_shortcuts
+from noria.functions.preludes.streams import HOME as STREAMS
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.types import Hash32
 from noria.primitives.voice import Once
-from noria.work.capture.scripts import Script, ScriptFunction
-from noria.work.capture.versions import NATIVE_SCRIPTS, VersionReport
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
 from noria.work.files.source import FolderSource
-from noria.work.functions import CannotTravel
-from noria.work.preludes.file_setup import with_observers
-from noria.work.preludes.shortcuts import script_with_shortcuts
-from noria.work.preludes.streams import HOME as STREAMS
 from noria.work.units.ids import ProgramId
 
 RENAMED: Final = ".returned"

@@ -11,12 +11,12 @@ from noria.client.files.diagnostics.lookups import CALLS_MAX, Lookups, surprises
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.unit_files import UnitFiles
 from noria.client.survey import survey
+from noria.functions.capture.scripts import Script
+from noria.functions.preludes.gaps import may_look_for_files
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.text import one_line
 from noria.primitives.voice import Once
-from noria.work.capture.scripts import Script
 from noria.work.files.source import FolderSource
-from noria.work.preludes.gaps import may_look_for_files
 
 
 class ScriptLookups:

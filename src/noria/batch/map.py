@@ -27,14 +27,14 @@ from noria.batch.units import UnitLimits, show_pool
 from noria.client.dispatch.labels import call_label
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams, Repeats
+from noria.functions.capture.scripts import ScriptFunction, read_script
+from noria.functions.capture.versions import VersionPair
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
 from noria.primitives.types import FUEL_MAX
 from noria.primitives.voice import Once
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.scripts import ScriptFunction, read_script
-from noria.work.capture.versions import VersionPair
+from noria.work.errors import ArchiveTooLarge
 from noria.work.folders import compiled_folder
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.units.ids import ProgramId, UnitId, blob_id, unit_id

@@ -12,9 +12,9 @@ from noria.batch.units import STATUS_NAMES, UnitLimits
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.client.wasm.inspection import read_module
+from noria.functions.preludes.patch_code import warn_if_unpatched
 from noria.primitives.errors import BadArgument
 from noria.work.attachments import attachments
-from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE, pinned
 from noria.work.units.ids import blob_id, program_id
 from noria.work.units.logs import marked

@@ -2,7 +2,7 @@
 
 Both sides of the market access the chain only through it. A miner reads its node's state
 (`noria.node.services.market_access`). A requester calls a node over JSON-RPC, or verifies proofs from peers
-(`noria.client.providers`).
+(`noria.account.providers`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The client library: executors, the wallet and access to a node.
+"""The executors of verified calls, and what they share with the native one.
 
 `LocalExecutor` runs Python functions in the sandbox on this machine, and `Executor` runs them on miners. Both
 implement `concurrent.futures.Executor`. `ProgramExecutor` runs WebAssembly programs on miners. A call should
@@ -6,8 +6,8 @@ compute what it would in a forked process; where it cannot, the client raises an
 
 A *call* is one function with its arguments. It is *captured*, with the code and data that it uses, as the
 input of a *unit*: one run in the sandbox, which costs *fuel*. A unit may hold a *chunk* of a map's calls. A
-*job* is a budget in escrow on the chain, with the miners hired to run its units. The *journal* is the user's
-local database of jobs.
+*job* is a budget in escrow on the chain, with the miners hired to run its units. `noria.account` reaches
+the chain and pays.
 
 A call passes through these parts:
 
@@ -15,12 +15,11 @@ A call passes through these parts:
   among its arguments, `maps` for chunks, and `resume` for results of earlier runs.
 - `calls.py` encodes it, with a runtime (`runtime_choice.py`) and a random stream (`random_streams.py`).
   `survey.py` reads the code that was encoded, for the warnings about files and globals.
-- A local worker runs the unit, or `job` has miners run it. `providers` reaches the chain, `wallet.py` pays
-  with the money that `funding` gets, and `logs` shows what the call prints.
+- A local worker runs the unit, or `job` has miners run it. `logs` shows what the call prints.
 - Its future (`futures.py`, `network_futures.py`) decodes the result. An object that needs a pickle stays
   closed in a `Remote` (`returned_objects.py`, `remote.py`). `receipt_files.py` saves the `receipts`.
 - At the end the job closes, or `linger` leaves it open for the next script. `disputes` takes a lying miner to
-  court, and `stored_jobs` serves the commands that list and close jobs.
+  court.
 
 Invariants:
 

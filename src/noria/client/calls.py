@@ -24,21 +24,21 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.client.set_order import warn_of_set_order
 from noria.client.survey import CodeWatch
 from noria.client.warning_filters import CallersFilters
+from noria.functions.capture.large.repeats import repeated_values
+from noria.functions.capture.pickling_hooks import guest_text
+from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
+from noria.functions.captured import Call, CapturedFunction, decode_result
+from noria.functions.preludes.gaps import watcher_of
+from noria.functions.preludes.observers import observed
+from noria.functions.preludes.patch_code import packed_modules
+from noria.functions.preludes.prints import returning_prints
+from noria.functions.preludes.shortcuts import with_shortcuts
+from noria.functions.preludes.streams import KeyWriter, may_draw
+from noria.functions.results.positions import positions_finisher
 from noria.primitives.hashes import blake3
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.large.repeats import repeated_values
-from noria.work.capture.pickling_hooks import guest_text
-from noria.work.capture.versions import NATIVE_CALLS, VersionPair, version_notes
-from noria.work.functions import Call, CapturedFunction, decode_result
+from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.preludes.gaps import watcher_of
-from noria.work.preludes.observers import observed
-from noria.work.preludes.patch_code import packed_modules
-from noria.work.preludes.prints import returning_prints
-from noria.work.preludes.shortcuts import with_shortcuts
-from noria.work.preludes.streams import KeyWriter, may_draw
-from noria.work.results.positions import positions_finisher
 from noria.work.runtimes import SCIENCE
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome

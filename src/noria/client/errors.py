@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from noria.primitives.errors import Error
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 

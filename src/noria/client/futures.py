@@ -12,9 +12,9 @@ from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.logs.call_log import CallLog
 from noria.client.notebook.futures import ShownFuture
 from noria.client.returned_objects import second_input
+from noria.functions.preludes.file_setup import with_file_setup
+from noria.primitives.text import printable
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
-from noria.work.preludes.file_setup import with_file_setup
-from noria.work.results.decode import printable
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Receipt
 from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord, WorkerPool

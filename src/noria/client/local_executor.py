@@ -45,10 +45,10 @@ from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
 from noria.client.resume.option import Changed, run_of
+from noria.functions.preludes.call_setup import call_setup
 from noria.primitives.system.limits import total_cores
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
-from noria.work.preludes.call_setup import call_setup
 from noria.work.runtimes import Runtime
 from noria.work.workers import PoolStats, WorkerPool
 

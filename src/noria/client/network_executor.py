@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, T
 
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
+from noria.account.wallet import Wallet
 from noria.client.dispatch.interrupts import leave_block
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -38,7 +39,7 @@ from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.progress import console_for
 from noria.client.random_streams import RandomStreams
 from noria.client.resume.option import Changed, run_of
-from noria.client.wallet import Wallet
+from noria.functions.preludes.call_setup import call_setup
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
 from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
@@ -48,7 +49,6 @@ from noria.primitives.concurrency.collector import collector_paused
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
-from noria.work.preludes.call_setup import call_setup
 from noria.work.runtimes import SCIENCE, Runtime
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import rounded_fuel
@@ -90,7 +90,7 @@ class Executor(BudgetFirst, futures.Executor):
         that. A call counts once, however many miners check it.
     node
         URL of a node or folder of a local network. For the default, see
-        `noria.client.providers.local_network.find_networks`.
+        `noria.account.providers.local_network.find_networks`.
     replicas
         Number of miners that run each call; 2 by default, and 1 with `audit` or `confidential`. They commit
         to their results before any is revealed.
@@ -403,7 +403,7 @@ class Executor(BudgetFirst, futures.Executor):
         *,
         label: str = "",
     ) -> NetworkFuture[T]:
-        """Schedule a unit with a prebuilt input, such as an archive from `noria.work.capture.scripts`.
+        """Schedule a unit with a prebuilt input, such as an archive from `noria.functions.capture.scripts`.
 
         Parameters
         ----------

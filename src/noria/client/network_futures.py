@@ -11,8 +11,8 @@ from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.notebook.futures import ShownFuture
 from noria.market.call_usage import usage_in
 from noria.market.requester.errors import UnitRefused
+from noria.primitives.text import printable
 from noria.primitives.types import Wei
-from noria.work.results.decode import printable
 from noria.work.units.logs import marked
 from noria.work.workers import Outcome, ProgramSource
 

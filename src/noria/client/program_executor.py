@@ -38,6 +38,7 @@ from noria.client.maps.mapping import check_arguments
 from noria.client.network_futures import NetworkFuture
 from noria.client.progress import console_for
 from noria.client.random_streams import RandomStreams
+from noria.functions.preludes.patch_code import warn_if_unpatched
 from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
 from noria.market.requester.status import JobView
@@ -48,7 +49,6 @@ from noria.primitives.types import Address
 from noria.primitives.voice import warn
 from noria.work.files.source import FolderSource
 from noria.work.folders import compiled_folder
-from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE, pinned
 from noria.work.units.ids import ProgramId, blob_id
 from noria.work.units.receipts import Status

@@ -17,10 +17,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from noria.functions.capture.pickled import Pickled
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.voice import Once, warn
-from noria.work.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS
 
 COUNTED_MAX: Final = 1 << 17

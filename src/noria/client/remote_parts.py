@@ -7,7 +7,7 @@ import pickle
 from types import FunctionType, SimpleNamespace
 from typing import Any
 
-from noria.work.capture.pickled import Pickled
+from noria.functions.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS
 
 

@@ -10,11 +10,11 @@ from typing import Any
 from noria.client.calls import conclusion
 from noria.client.remote import Remote
 from noria.client.trust import Trust, checked_trust, load_trusted
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.pickled import Pickle
-from noria.work.functions import Call, MalformedResult
-from noria.work.preludes.extension import with_compiled_extension
-from noria.work.preludes.objects import may_return_objects, needs_pickles, with_pickles
+from noria.functions.capture.pickled import Pickle
+from noria.functions.captured import Call
+from noria.functions.preludes.extension import with_compiled_extension
+from noria.functions.preludes.objects import may_return_objects, needs_pickles, with_pickles
+from noria.work.errors import ArchiveTooLarge, MalformedResult
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 

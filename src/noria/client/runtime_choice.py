@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
-from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
-from noria.work.capture.recipes import guest_function
-from noria.work.capture.state.survey import CaptureOptions
-from noria.work.capture.versions import NATIVE_CALLS, VersionReport, bundled_modules
+from noria.functions.capture.large.file_writer import VALUES_BYTES_MAX
+from noria.functions.capture.recipes import guest_function
+from noria.functions.capture.state.survey import CaptureOptions
+from noria.functions.capture.versions import NATIVE_CALLS, VersionReport, bundled_modules
+from noria.functions.captured import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
+from noria.functions.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.carried import package_guest
-from noria.work.functions import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
-from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.runtimes import Runtime, pinned
 
 MOUNT: Final = guest_function(package_guest.mount)
@@ -72,7 +72,7 @@ class RuntimeChoice:
             raise TypeError(f'packages must be a list of names, such as ["dask"], not {packages!r:.80}')
         self.packages = tuple(names)
         if names:
-            from noria.work.capture.packages import bundle
+            from noria.functions.capture.packages import bundle
 
             packed = bundle(names, self._guest)
             self.bundle = packed.data

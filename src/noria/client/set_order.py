@@ -19,13 +19,13 @@ from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeGuard
 
 from noria.client.survey import attributes, closure, is_own, slots
+from noria.functions.capture.analysis.edits import SET_MAKERS, ordered_expressions
+from noria.functions.capture.analysis.warnings import callee, name_of
+from noria.functions.capture.source import SourceMissing, function_source
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.voice import warn
-from noria.work.capture.analysis.edits import SET_MAKERS, ordered_expressions
-from noria.work.capture.analysis.warnings import callee, name_of
-from noria.work.capture.source import SourceMissing, function_source
 from noria.work.guest.encoder import SCALARS
-from noria.work.results.notices import SandboxWarning
 
 CALLS_MAX: Final = 4
 ITEMS_MAX: Final = 16

@@ -14,7 +14,7 @@ from pathlib import PurePath
 from types import CodeType, FunctionType, MemberDescriptorType, MethodType, ModuleType
 from typing import Any, Final, TypeAlias
 
-from noria.work.capture.origins import is_project_module
+from noria.functions.capture.origins import is_project_module
 
 CodeCheck: TypeAlias = Callable[[Iterable[object]], None]
 """Gets the functions and classes that a sender has just copied for a call, and may warn of them."""

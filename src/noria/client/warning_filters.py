@@ -11,9 +11,9 @@ import warnings
 from itertools import islice
 from typing import Any, Final
 
+from noria.functions.capture.origins import SCIENCE_RUNTIME
 from noria.primitives.text import mask_unprintable
 from noria.primitives.voice import LOGGER, Once, warn
-from noria.work.capture.origins import SCIENCE_RUNTIME
 
 _LOGGED: Final = Once(4096)
 """The messages quote the logs of miners, so their number needs a limit."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from noria.native.connections.destinations import (
+from noria.jail.connections.destinations import (
     ENTRIES_MAX,
     AllowList,
     InvalidDestination,

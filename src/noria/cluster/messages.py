@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from msgspec.msgpack import Decoder
 
 from noria.cluster.destinations import allowed_by
-from noria.native.connections.destinations import AllowList
+from noria.jail.connections.destinations import AllowList
 from noria.network.config import Budget, ProtocolSpec, TransportConfig, TransportLimits
 from noria.primitives.errors import Error
 from noria.work.units.logs import LOG_BYTES_MAX

@@ -13,33 +13,34 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from noria.account.wallet import Wallet
 from noria.client.errors import failure
 from noria.client.files.errors import FileChanged
 from noria.client.files.inputs.snapshot import Snapshot, hash_trees
 from noria.client.files.outside import OutsideNames
 from noria.client.network_executor import Executor
 from noria.client.random_streams import RandomStreams
-from noria.client.wallet import Wallet
 from noria.datasets.errors import DataError
 from noria.datasets.scripts import BadScript, reads_clock
+from noria.functions.capture.analysis.warnings import Risk
+from noria.functions.capture.scripts import ScriptError, read_script
+from noria.functions.captured import CannotTravel
+from noria.functions.preludes.file_setup import with_file_setup
+from noria.functions.results.decode import has_raised
+from noria.functions.results.notices import split_notices
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import JobError
 from noria.primitives.hashes import blake3
 from noria.primitives.json_limits import is_deep
+from noria.primitives.text import printable
 from noria.primitives.types import Hash32
 from noria.work import runtimes, workers
-from noria.work.capture.analysis.warnings import Risk
-from noria.work.capture.scripts import ScriptError, read_script
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder
 from noria.work.files.output import stdout_of
 from noria.work.files.source import FolderSource
 from noria.work.folders import compiled_folder
-from noria.work.functions import CannotTravel
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import decode
-from noria.work.preludes.file_setup import with_file_setup
-from noria.work.results.decode import has_raised, printable
-from noria.work.results.notices import split_notices
 from noria.work.runtimes import ensure_installed
 from noria.work.units.receipts import Status
 

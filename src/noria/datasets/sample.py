@@ -20,9 +20,9 @@ from noria.datasets.samples.people import doubt_headers
 from noria.datasets.tables.formats import refuse_unreadable
 from noria.datasets.tables.reading import read_tables
 from noria.datasets.tables.table import Columns, RowBlock, StreamedTable, UnknownFormat
+from noria.functions.captured import CannotTravel
 from noria.primitives.disk.files import sha256_of
 from noria.work.files.manifest import FOLDER_BYTES_MAX
-from noria.work.functions import CannotTravel
 
 __all__ = ["BadSample", "check_sample", "list_files"]
 

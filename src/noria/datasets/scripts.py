@@ -16,10 +16,10 @@ import regex
 from noria.datasets.arguments import canonical
 from noria.datasets.errors import DataError
 from noria.datasets.wording import COMMAND, Wording
+from noria.functions.capture.analysis.clocks import reads_date_of_records
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.types import Hash32
-from noria.work.capture.analysis.clocks import reads_date_of_records
 
 SCRIPT_BYTES_MAX: Final = 1 << 20
 

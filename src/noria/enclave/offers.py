@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, replace
 
+from noria.account.providers.network_access import RequesterAccess
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import Claims
 from noria.client.job.setup import Connected
-from noria.client.providers.network_access import RequesterAccess
 from noria.market.enclaves.evidence import EnclaveRejected, Objection
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.enclaves.verifier import EnclaveVerifier

@@ -14,7 +14,7 @@ from noria.work.units.ids import ProgramId
 MARK: Final = "noria: looked for usage "
 """Clients of 0.7.0 hide a line that begins with the first three words."""
 JOINED_MARK: Final = "noria: earlier calls of the unit: "
-"""Begins the first line in the log of a unit with joined calls. See `noria.native.joined`."""
+"""Begins the first line in the log of a unit with joined calls. See `noria.jail.protocol.joined`."""
 _JOINED: Final = re.compile(rf"\A\n{JOINED_MARK}.*\n".encode())
 _LINE: Final = re.compile(rf"\n{MARK}([0-9]{{1,15}}) ([0-9]{{1,15}})\n".encode())
 

@@ -1,32 +1,43 @@
-"""The native tier: installed programs and Python packages, in a jail, among the members of a group.
+"""The native tier for its user: `executor.NativeExecutor` runs any package or program on a group's machines.
 
 The sandbox gives results that anybody can check, but runs only WebAssembly. A native call runs ordinary
-machine code, so **nothing verifies its result**. Miners therefore serve only accounts that they know, and
-each call runs in a jail that protects the miner's machine. `docs/protocol/native.md` gives the rules.
+machine code, so **nothing verifies its result**. It may run for days, and needs a machine that is large
+enough. This package finds such machines, keeps the payment within the budget, and avoids paying twice for one
+call. `noria.jail` is the machines' side, and `docs/protocol/native.md` gives the rules.
 
 Terms:
 
-- A *call* is a command or a Python function, with limits on its cores, memory and time. It is one unit.
-- A *jail* is a bubblewrap process without a network. It is unrelated to the jail of a slashed miner.
-- The *bootstrap* is the code that a client sends with each Python call, and that opens the call in the jail.
+- An *assignment* is one miner's part of the job. Its *cap* is the most that it can charge, and a *voucher*
+  lets it charge up to a total. Money that is in a cap cannot move to another miner.
+- An *attempt* is the order of a unit at one miner. In `retries/`, it is one try of a call.
+- An ordered call *reserves* the price of its whole time limit. *Slack* is what a cap has beyond that.
+- A miner *holds* a result until a voucher covers it. It *keeps* a result until the client acknowledges it, so
+  a later job can fetch it. Such a unit may be *presumed paid*, and then reserves nothing.
+- The *bootstrap* is the code that travels with each Python call, and opens the call in the jail.
 - A *miss* is a line of a call's log that tells the client what the call lacked.
-- A *checkpoint* is a file or folder that a failed call leaves to its next attempt.
 
 The flow of a call:
 
-- `client/` pickles it, hires miners, orders it and pays for it. It runs in the user's process.
-- `calls.py`, `hints.py` and `outputs.py` define its input and output. `shapes.py` says which machines fit it.
-- `miner/` accepts the order, and keeps the result until the client has saved it. It runs on the miner's event
-  loop.
-- `machine.py` gives the call a jail (`jail/`), packages (`packages/`) and GPUs (`gpus/`). Each jail has its
-  own thread (`lanes.py`). `restarts.py` decides what follows if the system ends a jail.
-- `bootstrap/` runs the call inside the jail. `connections/` relays its connections, in one shared thread.
+- `backend.py` and `functions.py` turn it into a unit, with the executor's options (`native_calls.py`), an
+  image of the user's modules (`image/`), a list of packages (`dependencies/`), the times of its files
+  (`files/`) and `bootstrap/`. This runs in the thread that submits the call.
+- `thread.NativeJobThread` finds miners (`matchmaking/`), and opens the job on a background event loop. In a
+  group, it may first wait for machines that sleep.
+- On that loop, `job/` places units and raises caps. `assignment/` holds the state of one miner, and carries
+  its messages.
+- `future.NativeFuture` decodes the result (`results.py`), saves its files or orders a retry, in the thread
+  that delivers results.
+
+`local.LocalJob` replaces the job with this machine's jail, and `detached/` with jobs that outlive the client.
+`identity/` and `resume/` let a later run reuse finished calls. `conda/` locks an environment, and `driver/`
+gives a submitted script its account and its money.
 
 Invariants:
 
-- A call pays for its reserved cores from its start to its end. Installing, copying and a machine's own
-  failures are free.
-- The miner trusts nothing that comes out of a jail, and the client trusts nothing in a miner's output or log.
-- The client brings its own codec, so the miner never unpickles a call.
+- An order leaves only when the miner's cap covers all that its calls reserve.
+- The client acknowledges a result only after it has saved or discarded it, except for replicas (see
+  `job.units.REPEATED_BYTES_MAX`).
+- A miner's output and log are not trusted. They are decoded without unpickling, unless the user has set
+  ``trust_results``.
 - A unit's id covers its whole input. A changed byte in the header or in `bootstrap/` makes it another unit.
 """

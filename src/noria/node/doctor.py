@@ -220,8 +220,8 @@ def check_jail() -> CheckResult:
     """Check that a jail for native calls starts. A node needs one only with ``--native``."""
     if not is_linux():
         return CheckResult("jail", "ok", "none: only Linux machines run native calls for others")
-    from noria.native.jail.process import TRIAL_LIMITS, enforced_limits, has_scopes
-    from noria.native.machine import JailUnavailable, Machine, MachineSettings
+    from noria.jail.machine import JailUnavailable, Machine, MachineSettings
+    from noria.jail.process import TRIAL_LIMITS, enforced_limits, has_scopes
 
     with tempfile.TemporaryDirectory(prefix="noria-doctor-") as folder:
         try:
@@ -244,7 +244,7 @@ def check_gpus() -> CheckResult:
     """Check that each GPU runs a kernel in a jail. This may load the driver's module."""
     if not is_linux():
         return CheckResult("gpus", "ok", "none: only Linux machines lend their GPUs")
-    from noria.native.gpus.trial import try_gpus
+    from noria.jail.gpus.trial import try_gpus
 
     return try_gpus()
 

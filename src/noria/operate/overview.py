@@ -12,13 +12,13 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from noria.account.jobs.search import AccountJobs, find_jobs
+from noria.account.providers.network_access import RequesterAccess, finality_problem
+from noria.account.providers.node_errors import CallFailed
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import load_network
 from noria.bindings.access import HistoryAccess
 from noria.bindings.views import UndecodableReturnData
-from noria.client.providers.network_access import RequesterAccess, finality_problem
-from noria.client.providers.node_errors import CallFailed
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import load_network
-from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.hosting.hub.views import open_apps
 from noria.hosting.services.client.paid_time import PaidTime, paid_time, with_kinds
 from noria.operate.miner.folder import known_folders
@@ -149,7 +149,7 @@ class UserOverview:
 
     async def _read_waiting(self, access: RequesterAccess) -> None:
         # Only a group needs the journal, which is slow to import.
-        from noria.client.stored_jobs.store import waiting_words_on
+        from noria.account.jobs.store import waiting_words_on
 
         self.waiting = await asyncio.to_thread(waiting_words_on, access.genesis_root)
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Any, Final, Protocol
 
+from noria.functions.capture import values
 from noria.market.requester.errors import plain_text
 from noria.oracle import extract
 from noria.oracle.computations.units import compute
@@ -24,7 +25,6 @@ from noria.oracle.sources.staleness import Freshness
 from noria.oracle.sources.values import page_json
 from noria.oracle.terms import TEXT_BYTES_MAX
 from noria.primitives.types import Hash32
-from noria.work.capture import values
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status

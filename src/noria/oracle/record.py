@@ -11,14 +11,14 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from noria.functions.capture import archive, values
+from noria.functions.capture.recipes import StepRef, encode_with_refs
 from noria.oracle import trusted_json
 from noria.oracle.fetching.page import CONTENT_BYTES_MAX, EVIDENCE_BYTES_MAX, Page
 from noria.oracle.sources.document import InvalidArguments, InvalidSource, SourceDocument, parse_source
 from noria.oracle.sources.urls import decode_arguments
 from noria.primitives.errors import Error
 from noria.primitives.types import HASH_BYTES, UINT64_MAX
-from noria.work.capture import archive, values
-from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest.container import ATTRIBUTE, CALL, IMPORT, MODULE, Step
 
 RECORD_BYTES_MAX: Final = 768 << 10

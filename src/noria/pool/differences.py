@@ -18,11 +18,11 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.contents import digest_of_value
 from noria.client.maps.item_search import definition_of
 from noria.client.survey import FUNCTIONS_MAX, CodeCheck, attributes, is_own, slots, survey
+from noria.functions.capture.analysis.bytecode import scan
+from noria.functions.capture.pickled import Pickled
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import Once, warn
-from noria.work.capture.analysis.bytecode import scan
-from noria.work.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS
-from noria.work.results.notices import SandboxWarning
 
 _scan: Final = lru_cache(FUNCTIONS_MAX)(partial(scan, package=""))
 

@@ -10,9 +10,9 @@ from noria.client.dispatch.dispatcher import CallDispatcher
 from noria.client.dispatch.options import FREE, JAILS
 from noria.client.job.corrections import refuse_audit
 from noria.client.trust import LocalTrust
-from noria.native.client.opening import AnyExecutor, chosen_kind, open_executor
+from noria.functions.capture.large.repeats import share_objects
+from noria.native.opening import AnyExecutor, chosen_kind, open_executor
 from noria.primitives.errors import InvalidOption
-from noria.work.capture.large.repeats import share_objects
 from noria.work.guest.encoder import SCALARS
 
 

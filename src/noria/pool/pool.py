@@ -30,7 +30,8 @@ from noria.client.dispatch.backend import Items, ReadItems
 from noria.client.dispatch.labels import function_name
 from noria.client.maps.mapping import check_arguments
 from noria.client.maps.reading import read_all
-from noria.native.client.opening import AnyExecutor
+from noria.functions.capture.state.callers import in_this_context
+from noria.native.opening import AnyExecutor
 from noria.pool import executors
 from noria.pool.delivery import PoolTask, ResultDelivery
 from noria.pool.differences import ForkedVariables
@@ -39,7 +40,6 @@ from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
 from noria.primitives.concurrency.interpreter_exit import interruptible
 from noria.primitives.voice import warn
-from noria.work.capture.state.callers import in_this_context
 
 if TYPE_CHECKING:
     from noria.client.estimates.local import Estimate

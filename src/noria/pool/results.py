@@ -14,10 +14,10 @@ from itertools import chain
 from typing import Any, Final, Self, TypeVar
 
 from noria.client.maps.chunks import Chunk
+from noria.functions.results.decode import RemoteError, RemoteTraceback
+from noria.functions.results.notices import SandboxWarning
 from noria.pool.threads import SerialThread, report_exception
 from noria.primitives.voice import warn
-from noria.work.results.decode import RemoteError, RemoteTraceback
-from noria.work.results.notices import SandboxWarning
 
 T = TypeVar("T")
 

@@ -17,6 +17,13 @@ def as_utf8(data: bytes) -> bytes:
     return data.removeprefix(codecs.BOM_UTF8)
 
 
+def printable(text: str) -> str:
+    r"""Escape control characters (``\x1b``), except tab and newline, so that text is safe to print."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() or c in "\n\t" else repr(c)[1:-1] for c in text)
+
+
 def mask_unprintable(text: str) -> str:
     """Replace each character that cannot be printed, including line breaks, with a question mark."""
     if text.isprintable():

@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from snakemake.io import is_flagged
 
-from noria.native.calls import KEPT_PATHS_MAX
-from noria.native.client.conda.option import CondaLocks
-from noria.native.jail.folder import DETOUR, TOP
-from noria.native.jail.tracer import ADDRESS
+from noria.jail.folder import DETOUR, TOP
+from noria.jail.protocol.calls import KEPT_PATHS_MAX
+from noria.jail.tracer import ADDRESS
+from noria.native.conda.option import CondaLocks
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.choice import ChosenFiles, FileChooser
 from noria.workflows.files.inputs import named_paths, normal_name

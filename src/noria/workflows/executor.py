@@ -17,12 +17,12 @@ from snakemake_interface_executor_plugins.executors.base import AbstractExecutor
 from snakemake_interface_executor_plugins.settings import SharedFSUsage
 
 from noria.client.files.errors import FileChanged, FileNotSent, FileNotWritten
-from noria.native.client.future import NativeFuture
-from noria.native.client.job.installations import lines_to
-from noria.native.jail.worker import LOST
+from noria.jail.worker import LOST
+from noria.native.future import NativeFuture
+from noria.native.job.installations import lines_to
 from noria.primitives.errors import Error
+from noria.primitives.text import printable
 from noria.primitives.voice import Once, show
-from noria.work.results.decode import printable
 from noria.workflows.calls import CallPlanner, JobCall
 from noria.workflows.differences import MachineDifferences
 from noria.workflows.errors import RuleRefused

@@ -25,16 +25,16 @@ from snakemake.utils import available_cpu_count
 from snakemake.workflow import Workflow
 
 from noria.client.errors import MemoryLimitReached
+from noria.jail.protocol.calls import CORES_MAX, FUEL_PER_CORE_SECOND
 from noria.market.messages import NATIVE_FUEL_MAX
-from noria.native.calls import CORES_MAX, FUEL_PER_CORE_SECOND
-from noria.native.client.limits import MEMORY_BYTES_PER_CORE, SECONDS
-from noria.native.client.matchmaking.sizes import MachineSize
+from noria.native.limits import MEMORY_BYTES_PER_CORE, SECONDS
+from noria.native.matchmaking.sizes import MachineSize
 from noria.primitives.formatting import count_of
 from noria.primitives.times import format_duration
 from noria.workflows.errors import RuleRefused
 
 if TYPE_CHECKING:
-    from noria.native.client.executor import NativeExecutor
+    from noria.native.executor import NativeExecutor
 
 RUNNER_BYTES: Final = 256 << 20
 """A jail's own processes count towards a call's memory, but a rule's ``mem_mb`` does not allow for them."""

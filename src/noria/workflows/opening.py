@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from noria.native.calls import TRACER_VARIABLE
-from noria.native.client.executor import NativeExecutor
+from noria.jail.protocol.calls import TRACER_VARIABLE
+from noria.native.executor import NativeExecutor
 from noria.primitives.errors import InvalidOption
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import is_hidden, normal_name

@@ -17,7 +17,7 @@ from noria.client.errors import MemoryLimitReached, OutOfFuel
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.outside import name_from
 from noria.market.requester.errors import BudgetSpent, NotFunded
-from noria.native.client.files.failed_files import TAIL_START
+from noria.native.files.failed_files import TAIL_START
 from noria.work.carried.lookup_guest import sent_name
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import is_hidden, normal_name

@@ -29,7 +29,7 @@ from snakemake.utils import available_cpu_count
 from snakemake.utils import format as format_like_snakemake
 from snakemake.workflow import Workflow
 
-from noria.native.client.image.origins import namespace
+from noria.native.image.origins import namespace
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import cells_of
 from noria.workflows.jail.environment import JAIL_PYTHON_VARIABLE, PYTHON_VARIABLE, SEARCH_VARIABLE

@@ -26,7 +26,7 @@ from snakemake.utils import format as format_like_snakemake
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
 from noria.client.files.output import expanded
-from noria.native.jail.mounts.view import THREAD_COUNTS
+from noria.jail.mounts.view import THREAD_COUNTS
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name, quoted_in, strings_in, strings_under, words_of
 from noria.workflows.files.listing import STATE, is_inside

@@ -14,12 +14,12 @@ from pathlib import Path
 import noria
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.resume.identity.sandbox import SandboxIdentities
-from noria.native.client.backend import NativeCalls
-from noria.native.client.identity.calls import NativeIdentities
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.limits import NativeCallOptions
+from noria.functions.preludes.call_setup import call_setup
+from noria.native.backend import NativeCalls
+from noria.native.identity.calls import NativeIdentities
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.limits import NativeCallOptions
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.preludes.call_setup import call_setup
 
 TIERS = ("sandbox", "native")
 

@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 
 from noria.client.resume.identity.fingerprint import STATE, STRUCTURE, Fingerprint
 from noria.client.resume.reader import StoredResultDecoder
-from noria.native.client.backend import NativeCalls
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.limits import NativeCallOptions
-from noria.native.client.resume.tier import NativeTier
-from noria.work.capture.pickled import Pickle, Pickled
-from noria.work.preludes.call_setup import NO_SETUP
+from noria.functions.capture.pickled import Pickle, Pickled
+from noria.functions.preludes.call_setup import NO_SETUP
+from noria.native.backend import NativeCalls
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.limits import NativeCallOptions
+from noria.native.resume.tier import NativeTier
 from tests.calls.identity.probe import TIERS, identities
 
 on_both_tiers = pytest.mark.parametrize("tier", TIERS)
@@ -172,7 +172,7 @@ def test_the_runtime_counts():
 
 def test_the_version_of_python_counts(monkeypatch):
     before = identify("native", abs, 1)[1]
-    monkeypatch.setattr("noria.native.client.identity.calls.PYTHON", "3.99")
+    monkeypatch.setattr("noria.native.identity.calls.PYTHON", "3.99")
     assert identify("native", abs, 1)[1].changes(before) == ["the version of Python"]
 
 

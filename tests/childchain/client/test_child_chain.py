@@ -5,11 +5,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.wallet import Wallet
 from noria.childchain.client import chain, opening
 from noria.childchain.client.errors import ClaimRefused
 from noria.childchain.client.leaving import RESERVE_WEI
-from noria.client.loop_thread import LoopThread
-from noria.client.wallet import Wallet
+from noria.primitives.concurrency.loop_thread import LoopThread
 from noria.primitives.types import NOR
 from tests.childchain.client.shop import FRIEND, PromptFollower, Shop, User
 from tests.childchain.parent import local_parent

@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.childchain.client.completion import await_deposit, await_withdrawal, claim
 from noria.childchain.client.deposits import deposit
@@ -19,7 +20,6 @@ from noria.childchain.client.withdrawals import withdraw
 from noria.childchain.hub.calls import send_call
 from noria.childchain.messages import LISTED_MESSAGES_MAX
 from noria.childchain.node import view
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import GATEWAY
 from noria.primitives.types import NOR
 from tests.childchain.client.shop import FRIEND

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES
 from noria.childchain.hub.views import read_open_challenges
-from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.keys import PrivateKey
 from noria.rpc import Backend, RpcConfig, RpcServer
 from tests.childchain.follower.world import NOR, OPERATOR, PAYEE
@@ -18,7 +18,7 @@ KILLED = """
 import asyncio, os, pathlib, signal, sys
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.outbox import Outbox
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 
 def put(self, message, put=Outbox.put):
     put(self, message)

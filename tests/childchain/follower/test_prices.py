@@ -2,11 +2,11 @@
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import TransactionSender
 from noria.bindings.transactions import sign_transaction
 from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES
 from noria.childchain.hub.prices import challenge_deposit
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.fees import DEFAULT_TIP
 from noria.primitives.keys import PrivateKey
 from noria.rpc import Backend, RpcConfig, RpcServer

@@ -7,9 +7,9 @@ from contextlib import suppress
 import pytest
 
 from noria._core import InvalidProof
+from noria.account.providers.node_errors import CallFailed
 from noria.childchain.replica import kept_pages
 from noria.childchain.replica.kept_pages import KeptDownload, answer_page
-from noria.client.providers.node_errors import CallFailed
 from noria.network.state import sources
 from noria.primitives.hexes import format_data
 from tests.childchain.keepers.shop import call_method, proposal_of, silent

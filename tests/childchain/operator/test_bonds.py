@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.childchain.follower.service import Follower
 from noria.childchain.hub import calls, views
@@ -12,7 +13,6 @@ from noria.childchain.operator.creation import create_child
 from noria.childchain.operator.errors import OperatorError
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from noria.rpc import Backend, RpcConfig, RpcServer

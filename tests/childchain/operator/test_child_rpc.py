@@ -8,13 +8,13 @@ import msgspec
 import pytest
 from eth_account import Account
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.payments import sign_payment
 from noria.childchain.hub import calls
 from noria.childchain.messages import Message
 from noria.childchain.operator.signed_blocks import FalseAnnouncement, FollowerHead, sign_page
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import BEACON_ROOTS, GATEWAY
 from noria.primitives.addresses import create_address
 from noria.primitives.concurrency.background import race

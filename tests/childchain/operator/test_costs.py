@@ -6,14 +6,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.account.jobs.search import AccountJobs
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted, ChainAccessError
 from noria.bindings.sending import TransactionSender
 from noria.bindings.transactions import NEEDED_TIP
 from noria.childchain.client.payments import sign_payment, submit
 from noria.childchain.hub import calls, views
 from noria.childchain.operator.loss_budget import BUDGET_GAS
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet_jobs import AccountJobs
 from noria.execution.fees import DEFAULT_TIP
 from noria.operate.network.group import leaving
 from noria.primitives.keys import PrivateKey

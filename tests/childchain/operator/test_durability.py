@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from noria._core import StoreFull
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.operator import building
 from noria.childchain.operator.building import Branch
-from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.disk.databases import SharedDatabase
 from noria.primitives.types import NOR
 from tests.childchain.operator.shop import ALICE, BOB, HUB, TIP, balance, serving, settle

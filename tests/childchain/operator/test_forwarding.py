@@ -4,11 +4,11 @@ import asyncio
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
+from noria.account.providers.node_errors import LIMIT_EXCEEDED
+from noria.account.providers.rpc_access import CALLS_MAX, RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.childchain.node.forwarding import REQUEST_BYTES, REQUESTS_MAX, Forwarder
 from noria.childchain.operator.pacing import Pacing
-from noria.client.providers.node_errors import LIMIT_EXCEEDED
-from noria.client.providers.rpc_access import CALLS_MAX, RpcAccess
 from noria.rpc.dispatch import Dispatcher
 from noria.rpc.errors import RpcError
 from tests.childchain.operator.shop import ALICE, BOB, balance, serving

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.portal import calls as portal_calls
 from noria.bindings.portal.letters import Letter
 from noria.childchain.hub import calls
 from noria.childchain.hub.limits import RATE_MIN
 from noria.childchain.operator import sequencer
 from noria.childchain.operator.policy import Policy
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.hub_parameters import GROUP_HUB, LOCAL_HUB, MAIN_HUB
 from noria.execution.system_contracts import MEMBERS, PORTAL
 from noria.primitives.hashes import keccak256

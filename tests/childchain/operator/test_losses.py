@@ -7,11 +7,11 @@ from unittest.mock import AsyncMock
 import pytest
 from eth_account import Account
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.operator import mempool, service
 from noria.childchain.operator.loss_budget import BUDGET_GAS, REFILL_GAS_PER_SECOND, SPARE_GAS, LossBudget
 from noria.childchain.operator.policy import EMPTY_BLOCKS
 from noria.childchain.rules import MAX_TRANSACTION_BYTES, MAX_WORK
-from noria.client.providers.rpc_access import RpcAccess
 from noria.portal.relayer.account import RelayerAccount, relayer_key
 from noria.primitives.hexes import format_data
 from noria.primitives.types import GWEI, NOR

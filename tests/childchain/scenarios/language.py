@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.rpc.traffic import sign_fee_market
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import TransactionSender
 from noria.childchain.hub import calls, views
 from noria.childchain.hub.events import Committed, HubEvent, Kept
 from noria.childchain.messages import Batch, Message
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.hub_parameters import HubParameters
 from noria.execution.system_contracts import GATEWAY

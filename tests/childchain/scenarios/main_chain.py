@@ -8,9 +8,9 @@ from typing import Any
 
 from eth_utils import function_abi_to_4byte_selector
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import TransactionSender
 from noria.childchain.hub.events import HubEvent, child_topic, decode_event, topic_of
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import CHAIN_HUB, artifact
 from tests.childchain.scenarios.processes import LIMIT_SECONDS, Actor, until
 

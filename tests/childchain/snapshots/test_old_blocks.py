@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from noria.account.providers.rpc_access import CallFailed, RpcAccess
 from noria.bindings.portal.calls import deliver_call, send_token_call
 from noria.bindings.portal.letters import Letter
 from noria.bindings.portal.tokens import ERC20, child_address
@@ -15,7 +16,6 @@ from noria.childchain.node.service import ChildConfig, open_child
 from noria.childchain.replica import capacity
 from noria.childchain.replica.portal_state import PreimageKind
 from noria.childchain.replica.store import VERSION
-from noria.client.providers.rpc_access import CallFailed, RpcAccess
 from noria.execution.system_contracts import PORTAL
 from noria.primitives.addresses import create_address
 from tests.childchain.follower.world import ALICE, CHILD, NOR, OPERATOR, PAYEE, TERMS, WATCHER

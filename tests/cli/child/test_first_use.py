@@ -14,8 +14,8 @@ from dataclasses import replace
 import pytest
 
 from noria import ChildChain
+from noria.account.wallet import Wallet
 from noria.childchain.client.errors import ChildError, OperatorFailed, StillWaiting, UnknownChild
-from noria.client.wallet import Wallet
 from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.hub_parameters import LOCAL_HUB

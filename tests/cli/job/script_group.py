@@ -9,9 +9,9 @@ from pathlib import Path
 
 import msgspec
 
+from noria.account.providers.network_access import open_access
 from noria.bindings.market.job_on_chain import read_job_on_chain
-from noria.client.providers.network_access import open_access
-from noria.native.driver.terms import ScriptRecord
+from noria.jail.driver.terms import ScriptRecord
 from noria.operate.network.group.folder import load_member
 from tests.cli.command import NORIA, noria, rpc
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, Computer, line_with

@@ -8,16 +8,16 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from noria.account.jobs import chain as job_chain
+from noria.account.jobs import search as wallet_jobs
+from noria.account.jobs.recovery import close_orphaned_jobs
+from noria.account.providers import network_access
+from noria.account.wallet import Wallet
 from noria.bindings.market.calls import close_call
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
 from noria.cli.job.running import summary
-from noria.client import wallet_jobs
-from noria.client.job.recovery import close_orphaned_jobs
-from noria.client.providers import network_access
-from noria.client.stored_jobs import chain as job_chain
-from noria.client.wallet import Wallet
 from noria.market.requester.journal import JobJournal
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.cli.job.job_views import view
@@ -61,7 +61,7 @@ def market(tmp_path, monkeypatch):
         monkeypatch.setattr(module, "open_requester_access", opened)
     monkeypatch.setattr(network_access, "finality_problem", no_problem)
     monkeypatch.setattr(job_chain, "wallet_address", lambda: WALLET.address)
-    for module in ("noria.client.stored_jobs.store", "noria.cli.wallet.commands"):
+    for module in ("noria.account.jobs.store", "noria.cli.wallet.commands"):
         monkeypatch.setattr(f"{module}.open_wallet", lambda **_: WALLET)
     return market
 

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.light.folder import write_folder
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.light.folder import write_folder
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.processes import start_nodes, stop_nodes
 from noria.primitives.errors import OperationError

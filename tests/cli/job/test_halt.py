@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from noria.account.wallet import Wallet
 from noria.batch.folder import UnitFolder
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.job.program import ProgramMap, run_inputs
 from noria.batch.tasks import ProgramTask
-from noria.client.wallet import Wallet
 from noria.primitives.errors import OperationError
 from noria.primitives.system.limits import total_cores
 from noria.work.units.receipts import Status

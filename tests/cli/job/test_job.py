@@ -12,10 +12,10 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 
+from noria.account.machines import known
+from noria.account.providers.light.folder import genesis_root_of
 from noria.cli.job.running import summary
 from noria.cli.shared.columns import columns_of
-from noria.client.machines import known
-from noria.client.providers.light.folder import genesis_root_of
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.messages import AccountName, MachineActivity
 from noria.market.requester.job_summary import Failure, JobSummary, Lane
@@ -344,7 +344,7 @@ def test_jobs_of_another_chain_are_marked(journal: JobJournal, run: Run, monkeyp
     listed = run("list")
     assert (f"on another chain ({UNREACHABLE})" in listed.stdout, listed.stderr) == (True, "")
     monkeypatch.delenv("NORIA_NODE")
-    monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", Mock())
+    monkeypatch.setattr("noria.account.jobs.closing.wallet_of", Mock())
     assert_one_line_error(
         run("cancel", "9"), 1, f"chain 0x11111111…, whose node {UNREACHABLE} does not answer"
     )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.client.providers.light.folder import write_folder
+from noria.account.providers.light.folder import write_folder
 from noria.light.messages import Pending, Witness
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode

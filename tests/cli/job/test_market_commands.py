@@ -16,7 +16,7 @@ import pytest
 from PIL import Image
 
 from examples.render import render
-from noria.client.providers.saved_network import GroupNetwork, save_network
+from noria.account.providers.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.node.devnet.processes import running

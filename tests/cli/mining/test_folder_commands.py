@@ -9,10 +9,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import TransactionOverdue, TransactionSender
 from noria.bindings.views import read_view
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import Consensus
 from noria.execution.spec.parameters import DEVNET
 from noria.network.joining.file_sources import FILE_NAME

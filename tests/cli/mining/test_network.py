@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from noria.account.providers.light.folder import write_folder
+from noria.account.providers.saved_network import GroupNetwork, save_network
 from noria.cli.mining.sharing import SharingOptions
-from noria.client.providers.light.folder import write_folder
-from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import dev_spec
 from noria.node.config import NodeConfig

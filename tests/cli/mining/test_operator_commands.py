@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.market.views import read_miner_terms
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import MINER_REGISTRY

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.node.devnet.layout import load_network
 from noria.primitives.errors import OperationError
 from tests.childchain.scenarios.processes import until

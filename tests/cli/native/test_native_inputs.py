@@ -12,10 +12,10 @@ from noria.batch.native.map import CommandMap
 from noria.batch.native.record import NAME, Ending, opened_record
 from noria.batch.native.running import NativeCommand, run_lines
 from noria.client.files.unit_files import UnitFiles
-from noria.native.calls import PROGRAM, Call
-from noria.native.client.future import NativeFuture
-from noria.native.client.result import NativeResult
-from noria.native.outputs import pack_output
+from noria.jail.protocol.calls import PROGRAM, Call
+from noria.jail.protocol.outputs import pack_output
+from noria.native.future import NativeFuture
+from noria.native.result import NativeResult
 from noria.primitives.errors import BadArgument, OperationError
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status

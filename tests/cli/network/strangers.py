@@ -10,12 +10,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from noria.client.providers.light.access import LightAccess
-from noria.client.providers.light.folder import read_peers, state_folder
-from noria.client.providers.network_access import open_requester_access
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.providers.public_network import CHECKED
-from noria.client.wallet import NoFaucet
+from noria.account.providers.light.access import LightAccess
+from noria.account.providers.light.folder import read_peers, state_folder
+from noria.account.providers.network_access import open_requester_access
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.public_network import CHECKED
+from noria.account.wallet import NoFaucet
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.light.genesis import genesis_root_of

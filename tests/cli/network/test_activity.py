@@ -12,12 +12,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
+from noria.account.machines import known
+from noria.account.providers import saved_network
 from noria.cli.network import detached_work
 from noria.cli.network.activity import machine_lines
 from noria.cli.network.stopping import DrainOptions, StopGuard
 from noria.cli.shared import confirmation
-from noria.client.machines import known
-from noria.client.providers import saved_network
 from noria.market.messages import AccountName, JobActivity, MachineActivity, UnitTally
 from noria.market.sponsorship import Sponsor
 from noria.node.group import issued

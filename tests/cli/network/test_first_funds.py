@@ -9,8 +9,8 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from noria.client import wallet
-from noria.client.wallet import (
+from noria.account import wallet
+from noria.account.wallet import (
     FAUCET_WEI,
     RESERVED_NAME,
     expected_address,

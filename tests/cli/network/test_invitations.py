@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.founding import founding_spec
 from noria.node.group.genesis import FUND, PARAMETERS

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import httpx
 import pytest
 
-from noria.client.providers.saved_network import load_network
+from noria.account.providers.saved_network import load_network
 from noria.execution.spec.chain_spec import REHEARSAL_KIND, ChainSpec
 from noria.light.genesis import genesis_root_of
 from noria.node.config import NodeConfig

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.execution.accounts import Keystore
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount
 from noria.light.genesis import genesis_root_of

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.client.providers import public_network
-from noria.client.providers.light.folder import read_folder
-from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import open_requester_access
-from noria.client.providers.public_network import CHECKED, COPY, NeedsUpdate
-from noria.client.providers.saved_network import load_network
+from noria.account.providers import public_network
+from noria.account.providers.light.folder import read_folder
+from noria.account.providers.local_network import NoNode
+from noria.account.providers.network_access import open_requester_access
+from noria.account.providers.public_network import CHECKED, COPY, NeedsUpdate
+from noria.account.providers.saved_network import load_network
 from noria.execution.spec.upgrades import Upgrade
 from noria.light.genesis import genesis_root_of
 from noria.primitives.types import NOR

@@ -9,10 +9,10 @@ import sys
 import httpx
 import pytest
 
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.light.splits import OTHER_CHAIN
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.members import is_member
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.light.splits import OTHER_CHAIN
-from noria.client.providers.rpc_access import RpcAccess
 from noria.operate.network.group.folder import load_member, running_pid
 from noria.operate.network.group.releases import LACKS_HANDOVER, split_risks
 from noria.primitives.addresses import checksum_address, parse_address

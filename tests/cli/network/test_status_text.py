@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from noria.account.machines import known
+from noria.account.providers import saved_network
 from noria.cli import status
 from noria.cli.shared.columns import fitted
-from noria.client.machines import known
-from noria.client.providers import saved_network
 from noria.market.messages import (
     AccountName,
     JobActivity,

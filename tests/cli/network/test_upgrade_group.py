@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.operate.network.group.folder import load_member, running_pid
 from noria.primitives.times import DAY_SECONDS, format_iso_time

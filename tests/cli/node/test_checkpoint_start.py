@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.client.providers.endpoint import Endpoint, RpcRefused
+from noria.account.providers.endpoint import Endpoint, RpcRefused
 from noria.execution.accounts import dev_accounts
 from noria.light.checkpoints import parse_checkpoint
 from noria.node.config import NodeConfig

@@ -14,9 +14,9 @@ import pytest
 from websockets.asyncio.client import connect
 from websockets.exceptions import InvalidStatus
 
+from noria.account.jobs.store import explain_job
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
-from noria.client.stored_jobs.store import explain_job
 from noria.execution.dev.chain import DevChain
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import AssignmentView, JobView

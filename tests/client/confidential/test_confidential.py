@@ -20,6 +20,7 @@ from noria.bindings.market.views import read_job
 from noria.client.errors import OutOfFuel, OutputLimitReached
 from noria.client.job import verified
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt
+from noria.functions.captured import capture, decode_result
 from noria.market.messages import KEY_MISSING, Attest, Collect, Hello, Order, Ordered, Put, Refused
 from noria.market.requester.confidential.key_custody import DELIVERIES_MAX
 from noria.market.requester.confidential.sealed_units import seal_input
@@ -28,9 +29,8 @@ from noria.market.requester.lifecycle.warnings import SimulatedEnclaves
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.network.errors import RequestTimeout
-from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.errors import ArchiveTooLarge
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture, decode_result
 from noria.work.pool.channel import Channel
 from noria.work.units.sealing import JobKey, rounded_fuel
 from noria.work.workers import ProgramSource, UnitFuture

@@ -12,9 +12,9 @@ from noria import FileNotSent, ProgramExecutor
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.receipt_files import verify_receipt
+from noria.functions.captured import capture, decode_result
 from noria.market.messages import Order, Put
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.functions import capture, decode_result
+from noria.work.errors import ArchiveTooLarge
 from noria.work.runtimes import SCIENCE, installed
 from tests.cli.command import noria_here
 from tests.client.confidential.bans import banned

@@ -17,7 +17,7 @@ from PIL import Image
 from noria import LocalExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.functions import capture
+from noria.functions.captured import capture
 from noria.work.science_patches.intent import marks
 from tests.client.runtime import python_runtime
 

@@ -6,7 +6,7 @@ import warnings
 import pytest
 
 from noria import LocalExecutor, RepeatedRandomNumbers, SandboxWarning
-from tests.work.comparison.case import importable
+from tests.functions.comparison.case import importable
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ import pytest
 from noria import LocalExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.preludes.bytecode import packed
+from noria.functions.preludes.bytecode import packed
 
 pytestmark = pytest.mark.long
 

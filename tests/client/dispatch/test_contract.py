@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 
 from noria import CannotTravel, LocalExecutor, NativeExecutor, ProgramExecutor, SandboxWarning
-from noria.client.wallet import Wallet
+from noria.account.wallet import Wallet
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.units.ids import program_id
 from noria.work.workers import ProgramSource

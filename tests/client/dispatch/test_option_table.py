@@ -11,9 +11,9 @@ from joblib import parallel_config
 
 import noria.joblib  # noqa: F401
 from noria import Executor, LocalExecutor, NativeExecutor, Pool, ProgramExecutor
+from noria.account.wallet import Wallet
 from noria.client.dispatch.options import OPTIONS, ExecutorKind, options_of, why_missing
 from noria.client.job.settings import JobOptions
-from noria.client.wallet import Wallet
 from tests.client.network_world import world
 from tests.market.requester.fakes import key_of
 from tests.native.jails import require_jail

@@ -11,12 +11,12 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from noria.account import wallet
+from noria.account.providers import network_access
+from noria.account.providers.light.folder import genesis_root_of
+from noria.account.providers.local_network import NoNode
 from noria.bindings.court.values import Answer
-from noria.client import wallet
 from noria.client.disputes import after_job, consent
-from noria.client.providers import network_access
-from noria.client.providers.light.folder import genesis_root_of
-from noria.client.providers.local_network import NoNode
 from noria.operate.web import jobs as web
 from noria.work.units.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here, unwrapped
@@ -32,7 +32,7 @@ def connect(world, monkeypatch):
     for module in network_access, after_job:
         monkeypatch.setattr(module, "open_requester_access", opened)
     monkeypatch.setattr(network_access, "finality_problem", AsyncMock(return_value=""))
-    monkeypatch.setattr("noria.client.stored_jobs.store.open_wallet", lambda create: WALLET)
+    monkeypatch.setattr("noria.account.jobs.store.open_wallet", lambda create: WALLET)
     return opened
 
 
@@ -82,7 +82,7 @@ def test_an_uncovered_unit_another_wallet_and_a_missing_node_are_explained(world
     refused = run("job", "dispute", "--yes")
     assert_one_line_error(refused, 1, "not possible")
     assert "confidential" in refused.stdout
-    monkeypatch.setattr("noria.client.stored_jobs.store.open_wallet", lambda create: wallet.Wallet(key_of(0)))
+    monkeypatch.setattr("noria.account.jobs.store.open_wallet", lambda create: wallet.Wallet(key_of(0)))
     assert_one_line_error(run("job", "dispute"), 1, "NORIA_WALLET")
     connect.side_effect = NoNode("no node answers")
     for command in "show", "disputes":

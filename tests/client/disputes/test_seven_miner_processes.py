@@ -8,8 +8,8 @@ from secrets import SystemRandom
 import pytest
 
 from noria import Executor
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.court import views
-from noria.client.providers.rpc_access import RpcAccess
 from noria.node.devnet.processes import kill_node, start_nodes
 from noria.primitives.addresses import parse_address
 from tests.client.disputes.victim import SECONDS, victim_of

@@ -6,12 +6,12 @@ import os
 import subprocess
 from contextlib import closing, contextmanager
 
+from noria.account.jobs.store import view_of
+from noria.account.providers.light.folder import write_folder
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.court import views
 from noria.bindings.court.values import DRAW_GAS
 from noria.bindings.market.events import ENDED_TOPIC, decode_event
-from noria.client.providers.light.folder import write_folder
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.stored_jobs.store import view_of
 from noria.execution import contract
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.jury.engines import FIRST, SECOND

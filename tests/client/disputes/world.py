@@ -3,12 +3,12 @@
 import asyncio
 from dataclasses import asdict, astuple, replace
 
+from noria.account.providers.rpc_access import ChainFacts
+from noria.account.wallet import Wallet
 from noria.bindings.court import views
 from noria.bindings.court.values import Stage
 from noria.client.disputes.driver import Pursuit
 from noria.client.disputes.reading import read_disputes
-from noria.client.providers.rpc_access import ChainFacts
-from noria.client.wallet import Wallet
 from noria.market.requester.verification.evidence import LOCAL, Evidence
 from noria.primitives.types import NOR
 from noria.work.units.ids import blob_id, unit_id

@@ -4,11 +4,11 @@ import base64
 import zlib
 
 from noria.client.files.executor_files import ExecutorFiles
-from noria.native.calls import Call
-from noria.native.client.future import NativeFuture
-from noria.native.client.result import NativeResult
-from noria.native.jail.worker import GONE
-from noria.native.outputs import pack_output
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.outputs import pack_output
+from noria.jail.worker import GONE
+from noria.native.future import NativeFuture
+from noria.native.result import NativeResult
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.receipts import Status
 

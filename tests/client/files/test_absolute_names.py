@@ -13,9 +13,9 @@ import pytest
 
 from noria import FileNotSent, NativeExecutor
 from noria.client.files.inputs.absolute_names import CurrentFolder
-from noria.native.hints import JailHints
-from noria.native.jail.mounts.view import View
-from noria.native.machine import Machine
+from noria.jail.machine import Machine
+from noria.jail.mounts.view import View
+from noria.jail.protocol.hints import JailHints
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 
@@ -83,7 +83,7 @@ def test_compiled_code_follows_the_link_and_a_jail_without_it_causes_a_warning(p
     with NativeExecutor.local(1, files=["data"]) as made:
         assert made.submit_command(["cat", name]).result() == b"one"
         # A released miner overlooks the hints.
-        monkeypatch.setattr("noria.native.machine.hints_in", lambda _: JailHints())
+        monkeypatch.setattr("noria.jail.machine.hints_in", lambda _: JailHints())
         with pytest.warns(FileNotSent, match="which was sent"):
             assert not made.submit(lambda: os.path.exists(name)).result()
     assert variables == [(), ()], "a miner of release 0.3.0 refuses a header with variables"

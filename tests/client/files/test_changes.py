@@ -19,7 +19,7 @@ from noria.client.files.delivery import backups
 from noria.client.resume.program import current_script_run
 from noria.client.resume.record import ResultRecord
 from noria.native.bootstrap.lookups import SOUGHT
-from noria.native.client.reports import WORKER_NOTES_MAX, CallReport, agreed_log
+from noria.native.reports import WORKER_NOTES_MAX, CallReport, agreed_log
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status
 from tests.cli.command import noria

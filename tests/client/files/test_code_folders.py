@@ -12,7 +12,7 @@ import pytest
 
 import noria
 from noria.client.files.code_folders import CodeFolders
-from noria.native.client.bootstrap import packed_bootstrap
+from noria.native.packed_bootstrap import packed_bootstrap
 from tests.native.jails import require_jail
 
 START = """
@@ -20,7 +20,7 @@ import inspect, operator, pathlib, sys, traceback, warnings
 import pytest
 from noria import FileNotSent, LocalExecutor, NativeExecutor
 from noria.client.dispatch.local_backend import LocalBackend
-from noria.native.machine import Machine
+from noria.jail.machine import Machine
 import helper, lab.tables
 warnings.simplefilter("error")
 sent = []

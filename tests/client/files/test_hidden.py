@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from noria.client.files.executor_files import ExecutorFiles
-from noria.work.functions import CannotTravel
+from noria.functions.captured import CannotTravel
 
 ZARR = "hidden://.z[agm]*"
 STORE = ["store/.zgroup", "store/a/.zarray", "store/a/0"]

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from noria import FileNotSent, FileNotWritten, LocalExecutor, NativeExecutor, OutOfFuel
 from noria.client.files.diagnostics.missing import MissingFileSearch
 from noria.client.files.report import FileReport
-from noria.native.client.reports import CallReport
+from noria.native.reports import CallReport
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
 

@@ -28,12 +28,12 @@ from noria.client.files.inputs import hashing, snapshot
 from noria.client.files.inputs.arguments import paths_in
 from noria.client.files.map_files import MapFiles
 from noria.client.files.renaming import CURRENT, OUTER
-from noria.work.capture.recipes import StepRef, encode_with_refs
+from noria.functions.capture.recipes import StepRef, encode_with_refs
+from noria.functions.captured import capture, decode_result
+from noria.functions.results.parts import EXTENDED
 from noria.work.files.manifest import CHUNK_BYTES, FOLDER_BYTES_MAX
-from noria.work.functions import capture, decode_result
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
-from noria.work.results.parts import EXTENDED
 
 A = Path("data/a.txt")
 DATA = {"data/a.txt": b"one", "data/b é.txt": b"two", "data/empty/": b""}

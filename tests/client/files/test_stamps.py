@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from noria import FileNotWritten
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.partials import partial_name
-from noria.native.client.reports import CallReport, agreed_log
+from noria.native.reports import CallReport, agreed_log
 from noria.work.files.manifest import Entry, Folder
 from tests.client.files.forged import answer, deliver, line
 

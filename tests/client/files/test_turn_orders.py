@@ -11,12 +11,12 @@ from noria.client.files import output
 from noria.client.files.delivery import backups
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.turns import CONNECTED, REPEATS_MAX
-from noria.native.calls import Call
-from noria.native.client.future import NativeFuture
-from noria.native.client.result import NativeResult
-from noria.native.client.retries.record import AttemptRecord
-from noria.native.client.retries.series import AttemptSeries
-from noria.native.outputs import pack_output
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.outputs import pack_output
+from noria.native.future import NativeFuture
+from noria.native.result import NativeResult
+from noria.native.retries.record import AttemptRecord
+from noria.native.retries.series import AttemptSeries
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id

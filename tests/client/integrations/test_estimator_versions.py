@@ -15,8 +15,8 @@ from sklearn.svm import SVC
 
 from noria import LocalExecutor
 from noria.client.resume.identity.sandbox import SandboxIdentities
+from noria.functions.capture.science.estimators import constructor_call
 from noria.joblib import ScoreLost
-from noria.work.capture.science.estimators import constructor_call
 
 pytestmark = [pytest.mark.science, pytest.mark.filterwarnings("ignore::noria.LibraryVersionDiffers")]
 

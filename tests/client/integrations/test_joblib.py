@@ -14,12 +14,12 @@ import pytest
 from joblib import Parallel, delayed, effective_n_jobs, parallel_backend, parallel_config
 
 from noria import LocalExecutor
+from noria.account.wallet import Wallet
 from noria.client.errors import OutOfFuel
-from noria.client.wallet import Wallet
+from noria.functions.captured import RemoteTraceback
 from noria.joblib import BackendBypassed, BlockEnded, InvalidSetting
 from noria.market.requester.errors import BudgetSpent
 from noria.primitives.types import FUEL_MAX
-from noria.work.functions import RemoteTraceback
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.workers import WorkerPool
 from tests.client import tasks

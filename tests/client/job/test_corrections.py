@@ -14,6 +14,8 @@ from noria.batch.results import FileResults
 from noria.client.job.exit import _finish_all
 from noria.client.job.settings import settings_of
 from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.functions.capture.values import encode
+from noria.functions.results.decode import decode_result
 from noria.market.requester.errors import BudgetSpent, JobError, UnitRefused
 from noria.market.requester.lifecycle.warnings import MachineTrouble, NotCovered, ResultsCorrected
 from noria.market.requester.scheduling.reservations import UnreservedFunds
@@ -21,9 +23,7 @@ from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import InvalidOption, OperationError
-from noria.work.capture.values import encode
 from noria.work.guest.container import OUTPUT_MAGIC
-from noria.work.results.decode import decode_result
 from noria.work.units.ids import program_id
 from noria.work.workers import ProgramSource
 from tests.cli.command import assert_one_line_error, noria_here

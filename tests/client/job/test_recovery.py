@@ -8,13 +8,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.jobs import recovery
+from noria.account.jobs.recovery import JOBS_MAX, close_orphaned_jobs
+from noria.account.wallet import Wallet
 from noria.bindings.access import CallReverted, ChainAccessError, Head
 from noria.bindings.market import job_search
 from noria.bindings.market.events import Opened
 from noria.bindings.market.values import Job, JobState, MarketRules
-from noria.client.job import recovery
-from noria.client.job.recovery import JOBS_MAX, close_orphaned_jobs
-from noria.client.wallet import Wallet
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import ending, owner
 from noria.market.requester.lifecycle.ending import ATTEMPTS

@@ -21,9 +21,9 @@ from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.client.maps.chunks import CALL_SOME
 from noria.client.random_streams import RandomStreams
 from noria.client.runtime_choice import RuntimeChoice
+from noria.functions.preludes.file_setup import FileSetup, with_file_setup
 from noria.market.messages import PARTS_MAX
 from noria.market.requester.units import Part, WorkUnit
-from noria.work.preludes.file_setup import FileSetup, with_file_setup
 from noria.work.runtimes import SCIENCE
 from noria.work.units.ids import blob_id
 from tests.client.network_world import executor, world

@@ -15,7 +15,7 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import ArchiveTooLarge, LocalExecutor
-from noria.work.capture import archive
+from noria.functions.capture import archive
 from noria.work.guest.kinds import UnencodableValue
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour

@@ -10,14 +10,14 @@ from unittest.mock import AsyncMock
 import msgspec
 import pytest
 
+from noria.account.jobs.recovery import close_orphaned_jobs
+from noria.account.jobs.store import job_values
+from noria.account.wallet import Wallet
 from noria.bindings.market.values import JobState
 from noria.cli.job import logs
 from noria.client.job import guard
-from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.linger import snapshot
 from noria.client.linger.waiting import wait_while_lingering
-from noria.client.stored_jobs.store import job_values
-from noria.client.wallet import Wallet
 from noria.market.messages import Welcome
 from noria.market.requester.journal import JournalError
 from noria.market.requester.lifecycle.unlocking import unlocking

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from msgspec import json, structs
 
+from noria.account.jobs.chain import settle
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.store import job_values, view_of
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
-from noria.client.stored_jobs.chain import settle
-from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.store import job_values, view_of
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel
 from noria.market.requester.status import ADOPTED

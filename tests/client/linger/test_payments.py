@@ -10,11 +10,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.wallet import Wallet, WalletError
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_rules
 from noria.bindings.sending import TransactionSender, send_transaction
 from noria.client.job import setup
-from noria.client.wallet import Wallet, WalletError
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import NotFunded
 from noria.market.requester.lifecycle import unlocking

@@ -13,9 +13,9 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import EnclaveRule, Executor, LocalExecutor, NativeExecutor
+from noria.account.wallet import Wallet
 from noria.client.logs.publisher import REPEATED
 from noria.client.logs.redirection import REDIRECTED
-from noria.client.wallet import Wallet
 from tests.client.network_world import world
 from tests.client.runtime import python_runtime
 from tests.market.requester.fakes import key_of

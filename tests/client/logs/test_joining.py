@@ -19,7 +19,7 @@ from noria.market.messages import LogPiece, MalformedWorkMessage, Tailed
 from noria.market.requester.assignment import log_poller
 from noria.market.requester.assignment.abilities import MinerAbilities
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
-from noria.native.client.reports import shown_lines
+from noria.native.reports import shown_lines
 from noria.work.units.logs import LogBuffer
 
 UNIT = b"unit"

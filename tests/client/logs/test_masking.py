@@ -8,10 +8,10 @@ import pytest
 
 from noria import NativeExecutor
 from noria.client.logs.masking import masked, masking
-from noria.native.client.logs import native_publisher
-from noria.native.client.reports import CallReport
-from noria.native.client.result import masked_log
-from noria.native.notes import connection_lines
+from noria.jail.protocol.notes import connection_lines
+from noria.native.logs import native_publisher
+from noria.native.reports import CallReport
+from noria.native.result import masked_log
 from tests.native.jails import require_jail
 
 SECRET = "quartz/+ é'\\\"zircon"

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from noria import ProgramExecutor
-from noria.client.wallet import Wallet
+from noria.account.wallet import Wallet
 from noria.market.requester.assignment import log_poller
 from tests.client.network_world import world
 from tests.market.requester.fakes import key_of

@@ -18,15 +18,15 @@ from hypothesis import strategies as st
 
 import noria.joblib  # noqa: F401
 from noria import Executor, LocalExecutor, NativeExecutor, RunChanged, UnitFailed
+from noria.account.wallet import Wallet
 from noria.client.errors import TooMuchPrinted
 from noria.client.files.renaming import UNCHANGED
 from noria.client.logs.publisher import check_logs
 from noria.client.logs.standard_output import LOST, ScriptOutput
-from noria.client.wallet import Wallet
 from noria.work.carried.print_guest import BYTES_MAX, CALLS_MAX, MARK, with_prints
+from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC
-from noria.work.results.decode import MalformedResult
-from noria.work.results.prints import split_prints
+from noria.work.reports import split_prints
 from tests.client.network_world import world
 from tests.client.runtime import python_runtime
 from tests.market.requester.fakes import key_of

@@ -12,9 +12,9 @@ from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.redirection import REDIRECTED
 from noria.client.logs.repeats import NATIVE_WARNING, SANDBOX_WARNING, WARNINGS_MAX, ShownWarnings
 from noria.client.remote import print_as_own
+from noria.jail.worker import clip
 from noria.native.bootstrap.lookups import SOUGHT
-from noria.native.client.logs import native_publisher
-from noria.native.jail.worker import clip
+from noria.native.logs import native_publisher
 from noria.work.units.logs import CUT, LOG_BYTES_MAX
 
 WARNED = "fit.py:3: RuntimeWarning: overflow\n"

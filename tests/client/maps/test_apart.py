@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from noria.client.maps.chunk_sizes import ChunkSizer
-from noria.work.capture.large.repeats import share_objects
+from noria.functions.capture.large.repeats import share_objects
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour
 

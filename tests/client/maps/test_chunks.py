@@ -14,7 +14,7 @@ from noria.client.maps.chunk_sizes import CHUNK_MAX, ChunkSizer
 from noria.client.maps.chunks import CALL_SOME, ChunkFuture, LongCallFailed, UnexpectedChunk, each_result
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.errors import UnitRefused
-from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.errors import ArchiveTooLarge
 from noria.work.units.receipts import Status
 
 Calls = list[tuple[Any, ...]]

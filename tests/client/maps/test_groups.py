@@ -14,12 +14,12 @@ from noria.client.calls import PreparedFunction, conclusion
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.random_streams import RandomStreams
 from noria.client.runtime_choice import RuntimeChoice
+from noria.functions.preludes.bytecode import packed
+from noria.functions.preludes.call_setup import NO_SETUP, call_setup
+from noria.functions.preludes.extension import with_compiled_extension
+from noria.functions.preludes.objects import SIGNS
+from noria.functions.preludes.streams import may_draw
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.preludes.bytecode import packed
-from noria.work.preludes.call_setup import NO_SETUP, call_setup
-from noria.work.preludes.extension import with_compiled_extension
-from noria.work.preludes.objects import SIGNS
-from noria.work.preludes.streams import may_draw
 from noria.work.runtimes import SCIENCE, ensure_installed
 from noria.work.workers import Outcome
 from tests.science.units import FUEL_LIMIT, load

@@ -26,11 +26,11 @@ from noria.client import remote as remotes
 from noria.client.calls import PreparedFunction
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.capture.pickled import Pickle
-from noria.work.functions import SCIENCE, capture
+from noria.functions.capture.pickled import Pickle
+from noria.functions.captured import SCIENCE, capture
+from noria.functions.preludes.objects import may_return_objects, with_pickles
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, pack_raised
 from noria.work.guest.encoder import encode
-from noria.work.preludes.objects import may_return_objects, with_pickles
 from noria.work.science_patches.intent import marks
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from tests.native.thread_network import _network  # noqa: F401
 
 SCRIPT = """

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, RunChanged
-from noria.native.calls import split_input
-from noria.native.client.local import LocalJob
+from noria.jail.protocol.calls import split_input
+from noria.native.local import LocalJob
 from tests.native.jails import require_jail
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:an earlier executor")]

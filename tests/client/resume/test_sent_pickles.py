@@ -8,7 +8,7 @@ from itertools import count, islice
 import pytest
 
 from noria import NativeExecutor
-from noria.native.client.local import LocalJob
+from noria.native.local import LocalJob
 from tests.native.jails import require_jail
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:an earlier executor")]

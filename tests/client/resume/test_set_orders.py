@@ -17,11 +17,11 @@ from hypothesis import strategies as st
 
 from noria import NativeExecutor, RunChanged
 from noria.client.resume.symbols import SymbolTable
-from noria.native.client.backend import NativeCalls
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.limits import NativeCallOptions
-from noria.native.client.resume.tier import NativeTier
-from noria.work.preludes.call_setup import call_setup
+from noria.functions.preludes.call_setup import call_setup
+from noria.native.backend import NativeCalls
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.limits import NativeCallOptions
+from noria.native.resume.tier import NativeTier
 from tests.calls.identity.probe import identities
 from tests.native.jails import require_jail
 
@@ -109,8 +109,8 @@ def test_texts_have_an_order_only_if_the_jail_has_a_hash_seed():
 
 LEGENDS = """
 import pathlib, pickle, sys
-from noria.native.client.identity.set_orders import orders_in
-from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.identity.set_orders import orders_in
+from noria.native.image.origins import ModuleTransferPolicy
 def orders(members):
     pickler = pickle.Pickler(sys.stderr.buffer)
     pickler.dump(members)

@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from noria import ResultsCorrected
+from noria.account.wallet import Wallet
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.job.script import map_on_miners
 from noria.batch.map import ScriptMap
-from noria.client.wallet import Wallet
 from noria.market.requester.verification import result_verifier
 from noria.market.requester.verification.reruns import Reruns
 from noria.primitives.errors import OperationError

@@ -10,10 +10,10 @@ import pytest
 from noria import LocalExecutor, SandboxWarning
 from noria.client.resume.identity.sources import SourceLayout, later_metadata_in, packages_in
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.capture import packages
-from noria.work.functions import CannotTravel, capture
+from noria.functions.capture import packages
+from noria.functions.captured import CannotTravel, capture
 from tests.client.runtime import python_runtime
-from tests.work.comparison.case import load
+from tests.functions.comparison.case import load
 
 REMEDIES = r'packages=\["atlas"\].*NativeExecutor'
 ATLAS = """

@@ -9,10 +9,10 @@ import pytest
 from noria import LocalExecutor
 from noria.client import remote
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.capture import packages
-from noria.work.capture.origins import Origin
-from noria.work.functions import CannotTravel, ImportNotSent
-from noria.work.results.misses import NOTHING_UNSENT
+from noria.functions.capture import packages
+from noria.functions.capture.origins import Origin
+from noria.functions.captured import CannotTravel, ImportNotSent
+from noria.functions.results.misses import NOTHING_UNSENT
 from tests.client.network_world import executor, world
 from tests.client.runtime import python_runtime
 

@@ -13,13 +13,13 @@ from noria.client.calls import PreparedFunction
 from noria.client.job import thread
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
+from noria.functions.captured import CannotTravel, capture
+from noria.functions.preludes.patch_code import packed_modules
+from noria.functions.results.notices import SandboxWarning
 from noria.market.messages import encode_message
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.functions import CannotTravel, capture
-from noria.work.preludes.patch_code import packed_modules
-from noria.work.results.notices import SandboxWarning
+from noria.work.errors import ArchiveTooLarge
 from noria.work.runtimes import SCIENCE, DownloadFailed, UnknownRuntime, local
 from noria.work.workers import ProgramSource
 from tests.client.network_world import UNIT_FUEL_MAX, executor, world

@@ -11,9 +11,9 @@ import pandas as pd
 import pytest
 
 from noria import LocalExecutor, Pool, SandboxWarning
-from noria.work.capture import archive
+from noria.functions.capture import archive
+from noria.functions.captured import capture
 from noria.work.carried.globals_guest import observe
-from noria.work.functions import capture
 from noria.work.guest import container
 from tests.client.runtime import python_runtime
 

@@ -13,9 +13,9 @@ import noria.joblib  # noqa: F401
 from noria import NativeExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
-from noria.native.client.functions import NativeFunction
-from noria.work.capture.state.callers import in_this_context
-from noria.work.functions import capture
+from noria.functions.capture.state.callers import in_this_context
+from noria.functions.captured import capture
+from noria.native.functions import NativeFunction
 
 pytestmark = pytest.mark.slow
 

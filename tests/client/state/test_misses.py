@@ -6,10 +6,10 @@ import warnings
 import pytest
 
 from noria import CannotTravel, LocalExecutor, SandboxWarning
-from noria.work.capture.scripts import read_script
-from noria.work.capture.state.survey import CaptureOptions
-from noria.work.functions import capture
-from noria.work.results.misses import UnsentState
+from noria.functions.capture.scripts import read_script
+from noria.functions.capture.state.survey import CaptureOptions
+from noria.functions.captured import capture
+from noria.functions.results.misses import UnsentState
 
 pytestmark = pytest.mark.slow
 

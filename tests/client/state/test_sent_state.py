@@ -7,7 +7,7 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor, SandboxWarning
-from noria.work.functions import capture
+from noria.functions.captured import capture
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor, Remote, SandboxWarning
+from noria.functions.preludes.call_setup import call_setup
 from noria.primitives.errors import InvalidOption
-from noria.work.preludes.call_setup import call_setup
 from tests.client.network_world import executor, world
 
 pytestmark = pytest.mark.slow

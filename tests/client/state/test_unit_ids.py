@@ -2,7 +2,7 @@
 
 import hashlib
 
-from noria.work.functions import capture
+from noria.functions.captured import capture
 
 STUDY = """
 import argparse, datetime, functools, importlib, json, logging, math, os, string, sys, time

@@ -12,7 +12,7 @@ from noria.cluster.jobqueue.queue import BatchFailure
 from noria.cluster.jobqueue.variables import PROXY_VARIABLE, batch_environment
 from noria.cluster.messages import Offer
 from noria.cluster.miner.work import ResourceNeed
-from noria.native.connections.destinations import AllowList, parse_destinations
+from noria.jail.connections.destinations import AllowList, parse_destinations
 from noria.node.services.batch import digest_of
 from noria.operate.miner.jobqueue.batch_trial import check_offer
 from tests.cluster.jobqueue.tables import profile

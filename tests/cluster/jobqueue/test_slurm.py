@@ -24,7 +24,7 @@ from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.cluster.jobqueue.slurm import missing, private_slurm
 from tests.cluster.jobqueue.tables import GPUS, profile, table
-from tests.native.gpus.conftest import Hardware
+from tests.jail.gpus.conftest import Hardware
 from tests.node.networks import make_quick_network, started, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -248,7 +248,7 @@ def test_an_agent_offers_only_the_gpu_that_slurm_has_granted(slurm, tmp_path):
     hardware.nvidia(0, mib=16_384)
     hardware.nvidia(1, mib=8_192)
     code = (
-        "import pathlib, noria.cli.main, noria.native.gpus.devices as devices;"
+        "import pathlib, noria.cli.main, noria.jail.gpus.devices as devices;"
         f"devices.ROOT = pathlib.Path('{hardware.root}'); noria.cli.main.main()"
     )
     changes = GPUS | {

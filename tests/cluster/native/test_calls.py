@@ -14,12 +14,12 @@ from noria.cluster.miner.places import RESTART
 from noria.cluster.native import machine, roster, runner
 from noria.cluster.native.messages import NATIVE
 from noria.cluster.native.work import WAITING
+from noria.jail.process import JailInterrupted
+from noria.jail.protocol.outputs import pack_output, split_output, spooled
+from noria.jail.restarts import INTERRUPTED
 from noria.market.call_usage import usage_in
-from noria.native.client.functions import NativeFunction
-from noria.native.client.values.stored import with_values
-from noria.native.jail.process import JailInterrupted
-from noria.native.outputs import pack_output, split_output, spooled
-from noria.native.restarts import INTERRUPTED
+from noria.native.functions import NativeFunction
+from noria.native.values.stored import with_values
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
@@ -159,8 +159,8 @@ async def test_a_sigterm_for_the_jail_alone_repeats_the_call_on_its_only_agent_d
 ):
     monkeypatch.setattr(runner, "HOLD_SECONDS", 0)
     # After a long run, the agent gives the call back instead of restarting it.
-    monkeypatch.setattr("noria.native.restarts.LOST_SECONDS_MAX", 0)
-    monkeypatch.setattr("noria.native.restarts.PAUSES_SECONDS", (0,))
+    monkeypatch.setattr("noria.jail.restarts.LOST_SECONDS_MAX", 0)
+    monkeypatch.setattr("noria.jail.restarts.PAUSES_SECONDS", (0,))
     await world.add_agent()
     script = "trap 'echo partial; exit 0' TERM; echo begun >&2; sleep 100 & wait"
     run = world.start(script)

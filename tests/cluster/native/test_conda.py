@@ -14,8 +14,8 @@ from noria.cluster.messages import BadReport
 from noria.cluster.native import downloads, offers, runner
 from noria.cluster.native.messages import ARCHIVE_QUERY, QUERY
 from noria.cluster.native.offers import CONDA, MIRROR, features_of, need_of, place_of
-from noria.native.conda.locks import conda_need
-from noria.native.miner.places import unfit_reason
+from noria.jail.conda.locks import conda_need
+from noria.jail.miner.places import unfit_reason
 from tests.cluster.harness import result_of, until
 from tests.cluster.native.world import FEATURES, a_call, a_world, an_agent, returned
 from tests.native.conda.channel import SUBDIR, Channel

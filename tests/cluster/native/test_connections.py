@@ -17,14 +17,14 @@ from noria.cluster.native.messages import NATIVE
 from noria.cluster.native.offers import need_of, place_of, with_native
 from noria.cluster.native.roster import MachineRoster
 from noria.cluster.tickets import write_ticket
-from noria.native import machine as jails
-from noria.native.client.reports import CallReport, without_reports
-from noria.native.connections.destinations import ENTRIES_MAX, AllowList
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.connections.repeats import REPEATED, with_repeat
-from noria.native.machine import MachineSettings
-from noria.native.miner.places import unfit_reason
-from noria.native.outputs import pack_output
+from noria.jail import machine as jails
+from noria.jail.connections.destinations import ENTRIES_MAX, AllowList
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.connections.repeats import REPEATED, with_repeat
+from noria.jail.machine import MachineSettings
+from noria.jail.miner.places import unfit_reason
+from noria.jail.protocol.outputs import pack_output
+from noria.native.reports import CallReport, without_reports
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.logs import LOG_BYTES_MAX
 from tests.cli.command import NORIA, assert_one_line_error, noria

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from noria.cluster.native import runner
-from noria.native.jail import exchange
-from noria.native.jail.process import hand_over
-from noria.native.jail.watch import Storage
-from noria.native.outputs import pack_output
+from noria.jail import exchange
+from noria.jail.process import hand_over
+from noria.jail.protocol.outputs import pack_output
+from noria.jail.watch import Storage
 from noria.work.files.manifest import EMPTY_FOLDER
 from tests.cluster.harness import until
 from tests.cluster.native.child_processes import children_of

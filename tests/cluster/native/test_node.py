@@ -12,16 +12,16 @@ from noria.cluster.agent.service import Agent
 from noria.cluster.messages import Offer
 from noria.cluster.native.lending import NativeLoan, lend
 from noria.cluster.native.messages import NATIVE
-from noria.native.conda.locks import conda_need
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.outputs import split_output
+from noria.jail.conda.locks import conda_need
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.protocol.outputs import split_output
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error, noria
 from tests.cluster.harness import until
 from tests.cluster.native.world import GIB, greeter
+from tests.jail.gpus.conftest import hardware  # noqa: F401
 from tests.market.miner.world import declined
 from tests.native.conda.channel import Channel
-from tests.native.gpus.conftest import hardware  # noqa: F401
 from tests.native.hired_node import USER, a_node, hire
 from tests.native.jails import require_jail
 from tests.native.miner_world import call

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from noria.cluster.messages import BadReport
 from noria.cluster.native.messages import INLINE_BYTES_MAX
 from noria.cluster.native.outcomes import pack, unpack
-from noria.native.machine import Ended
-from noria.native.outputs import pack_output, with_checkpoint
+from noria.jail.machine import Ended
+from noria.jail.protocol.outputs import pack_output, with_checkpoint
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status

@@ -6,7 +6,7 @@ from noria.cluster.jobqueue.profiles import Profile
 from noria.cluster.messages import SANDBOX
 from noria.cluster.native.offers import MIRROR, features_of, need_of
 from noria.cluster.native.roster import LEARNED_SECONDS, REMEMBER_SECONDS, MachineRoster
-from noria.native.miner.places import NO_MACHINE, ClusterTotals, largest_shapes, unfit_reason
+from noria.jail.miner.places import NO_MACHINE, ClusterTotals, largest_shapes, unfit_reason
 from tests.cluster.harness import Clock
 from tests.cluster.native.world import FEATURES, GIB, PYTHON, a_call, an_agent, places
 

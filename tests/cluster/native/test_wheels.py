@@ -15,8 +15,8 @@ from noria.cluster.messages import BadReport
 from noria.cluster.native import downloads
 from noria.cluster.native.messages import QUERY, WheelQuery
 from noria.cluster.native.offers import MIRROR
-from noria.native.calls import CommandPackages
-from noria.native.packages import NoWheel, Packages
+from noria.jail.packages import NoWheel, Packages
+from noria.jail.protocol.calls import CommandPackages
 from tests.cluster.harness import result_of, until
 from tests.cluster.native.world import FEATURES, GIB, PYTHON, a_call, returned
 from tests.native.package_index import publish  # noqa: F401

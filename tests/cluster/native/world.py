@@ -16,15 +16,15 @@ from noria.cluster.native.outcomes import pack
 from noria.cluster.native.roster import MachineRoster
 from noria.cluster.native.runner import NativeRunner
 from noria.cluster.origins import ResultProvenance
-from noria.native.calls import Call
-from noria.native.machine import Ended, MachineSettings
-from noria.native.outputs import split_result, spooled
-from noria.native.packages import Packages
+from noria.jail.machine import Ended, MachineSettings
+from noria.jail.packages import Packages
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.outputs import split_result, spooled
 from noria.primitives.concurrency.background import stop_tasks
 from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status
 from tests.cluster.harness import cluster, result_of
-from tests.native.connections.servers import LoopbackServer
+from tests.jail.connections.servers import LoopbackServer
 from tests.native.jails import KIT_SOURCE, require_jail
 
 GIB = 1 << 30

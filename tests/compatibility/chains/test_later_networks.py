@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager, closing
 import pytest
 
 from noria._core import Engine
+from noria.account.providers.light.folder import Memory, read_folder
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import open_wallet
 from noria.childchain.hub import calls as hub_calls
 from noria.childchain.hub import views as hub_views
 from noria.childchain.hub.periods import window_end
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.kept_blocks import SIGNED_FILE
-from noria.client.providers.light.folder import Memory, read_folder
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import open_wallet
 from noria.consensus.rules import chain_rules
 from noria.datasets.client.buyer import Buyer
 from noria.datasets.client.purchases import Purchases

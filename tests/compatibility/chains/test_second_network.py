@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network

@@ -9,13 +9,13 @@ import pytest
 import structlog
 
 from noria._core import Engine
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import open_wallet
 from noria.bindings.members import read_founders, read_retired
 from noria.childchain.hub import calls as hub_calls
 from noria.childchain.hub.periods import window_end
 from noria.childchain.hub.views import has_defences, read_child
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import open_wallet
 from noria.consensus.rules import chain_rules
 from noria.datasets.client.buyer import Buyer
 from noria.datasets.client.purchases import Purchases

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import noria
-from noria.client.wallet import open_wallet
+from noria.account.wallet import open_wallet
 from noria.node.config_sources import load_config
 from noria.node.devnet.processes import start_nodes, stop_nodes
 from noria.node.devnet.settings import change_settings

@@ -1,9 +1,9 @@
 """A founder finds the admitted accounts on the chain alone."""
 
+from noria.account.providers.node_errors import CallFailed
 from noria.bindings import member_search
 from noria.bindings.member_search import find_members
 from noria.bindings.members import VOUCH_GAS
-from noria.client.providers.node_errors import CallFailed
 from noria.execution.contract import Members
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from tests.contracts.market import REQUESTER, STRANGER, Market, market_spec

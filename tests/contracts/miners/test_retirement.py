@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from noria.account.providers.node_errors import CallFailed
 from noria.bindings import retirement
 from noria.bindings.members import (
     RETIRE_GAS,
@@ -17,7 +18,6 @@ from noria.bindings.members import (
     read_supporters,
 )
 from noria.bindings.retirement import RetirementEffect, read_effect, votes_needed
-from noria.client.providers.node_errors import CallFailed
 from noria.execution.contract import Members
 from noria.execution.spec.forks import FORKS_AT_GENESIS, REPAIRS
 from noria.execution.system_contracts import MEMBERS

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.client.providers.light.folder import genesis_root_of
+from noria.account.providers.light.folder import genesis_root_of
 from noria.execution.spec import chain_spec
 from noria.execution.spec.chain_spec import ChainSpec, SpecError, dev_spec
 from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS

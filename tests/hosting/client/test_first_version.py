@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.hosting.client import first_version
 from noria.hosting.client.first_version import await_final_draw, is_local, replace_dead_hosts
 from noria.hosting.client.lease import Lease, LeaseError

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.client.providers.rpc_access import NodeUnreachable
+from noria.account.providers.rpc_access import NodeUnreachable
 from noria.hosting.client import gateways
 
 LOCAL = "http://{name}.localhost:8088"

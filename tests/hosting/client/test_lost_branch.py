@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from noria import Executor
+from noria.account.wallet import Wallet
 from noria.bindings.transactions import sign_transaction
-from noria.client.wallet import Wallet
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import GROUP_KIND
 from noria.node.devnet.processes import partition, signal_node

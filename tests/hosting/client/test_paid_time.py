@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import GroupNetwork, save_network
 from noria.cli import status
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.client.terms import Terms
 from noria.hosting.hub.money import DAY

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from noria.hosting.services.binaries import LINUX, Binary, BuildRequirements, build_of
 from noria.hosting.services.host import compatibility
-from noria.native.jail.mounts.view import View
+from noria.jail.mounts.view import View
 from tests.hosting.services.builds import MACH_O, OTHER, OWN, elf
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="hosts run Linux")

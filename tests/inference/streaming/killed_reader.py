@@ -5,8 +5,8 @@ import os
 import signal
 import sys
 
+from noria.account.wallet import open_wallet
 from noria.client.job.setup import connect
-from noria.client.wallet import open_wallet
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.hiring import open_model_job
 from noria.inference.models.store import ModelStore

@@ -8,12 +8,12 @@ from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppres
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from noria.account.wallet import Wallet
 from noria.bindings.access import MinerContact
 from noria.bindings.market.views import read_assignments, read_rules
 from noria.bindings.sending import TransactionSender
 from noria.chain.certificates.work_archive import WorkArchive
 from noria.client.job.setup import Connected
-from noria.client.wallet import Wallet
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.formats import RECORD
 from noria.inference.engine.language_model import LanguageModel

@@ -9,10 +9,10 @@ from noria.bindings.court import views
 from noria.bindings.court.values import DRAW_GAS, SEATS, Stage
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.execution.spec.court_parameters import court_fuel_max
+from noria.functions.captured import capture
 from noria.market.jury import engines
 from noria.node.group.genesis import PARAMETERS
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture
 from noria.work.units.receipts import Status
 from tests.client import tasks
 from tests.client.runtime import python_runtime

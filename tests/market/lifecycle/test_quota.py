@@ -8,10 +8,10 @@ import weakref
 import pytest
 
 from noria.bindings.market.views import read_batch
+from noria.jail.protocol.calls import PROGRAM, Call, pack_header
 from noria.market.requester.assignment import orders
 from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.units import WorkUnit, make_part
-from noria.native.calls import PROGRAM, Call, pack_header
 from tests.contracts.market import market_spec
 from tests.contracts.network import with_wages
 from tests.inference.streaming.conftest import patience  # noqa: F401

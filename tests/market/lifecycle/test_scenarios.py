@@ -7,11 +7,11 @@ import asyncio
 
 import pytest
 
+from noria.account.jobs.recovery import close_orphaned_jobs
+from noria.account.wallet import Wallet
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
 from noria.bindings.sending import TransactionSender
-from noria.client.job.recovery import close_orphaned_jobs
-from noria.client.wallet import Wallet
 from noria.market.requester.errors import JobError, JobNotOpened
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_contract import JobContract

@@ -10,6 +10,7 @@ from noria.bindings.sending import TransactionSender, send_transaction
 from noria.inference.models.store import ModelStore
 from noria.inference.streaming.job import StreamingJob
 from noria.inference.streaming.unit_stream import StreamOrder
+from noria.jail.protocol.calls import PROGRAM, Call, pack_header
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
 from noria.market.protocol import work_protocol
 from noria.market.requester.errors import MinerLost
@@ -20,8 +21,7 @@ from noria.market.requester.journal import JobJournal
 from noria.market.requester.transport import requester_transport
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.claim_checks import ClaimRules
-from noria.native.calls import PROGRAM, Call, pack_header
-from noria.native.client.job.runner import NativeJob
+from noria.native.job.runner import NativeJob
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, STRANGER, Market, key_of, market_spec

@@ -1,8 +1,8 @@
 """What `test_job_identity.py` shares with other tests."""
 
+from noria.account.wallet import Wallet
 from noria.bindings.market.views import read_job
 from noria.bindings.sending import TransactionSender
-from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.primitives.types import NOR
 from tests.contracts.market import PINNED, REQUESTER, STRANGER, key_of

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from msgspec import json, structs
 
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.store import job_values
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
-from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.store import job_values
 from noria.market.requester.assignment.result_poller import REPEAT_SECONDS
 from noria.market.requester.closing_report import charge_lines
 from noria.market.requester.fuel_estimation import FuelEstimates

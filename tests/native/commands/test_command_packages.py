@@ -11,15 +11,15 @@ import pytest
 
 from noria import NativeExecutor, RunChanged
 from noria.cluster.native.offers import MIRROR, need_of, place_of
-from noria.native.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
-from noria.native.client.commands.packages import PackageOption, warn_of_missing_packages
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.matchmaking.search import upgrade_advice
-from noria.native.client.reports import CallReport
-from noria.native.machine import MachineFailure
-from noria.native.outputs import split_output
-from noria.native.packages import Packages
-from noria.native.programs import HOW_TO_ADD
+from noria.jail.machine import MachineFailure
+from noria.jail.packages import Packages
+from noria.jail.programs import HOW_TO_ADD
+from noria.jail.protocol.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
+from noria.jail.protocol.outputs import split_output
+from noria.native.commands.packages import PackageOption, warn_of_missing_packages
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.matchmaking.search import upgrade_advice
+from noria.native.reports import CallReport
 from noria.primitives.voice import Once
 from tests.cluster.native.world import FEATURES, an_agent
 from tests.native.jails import Bench, require_jail

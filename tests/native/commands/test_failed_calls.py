@@ -9,14 +9,14 @@ from unittest.mock import Mock
 import pytest
 
 from noria import NativeExecutor, OutOfFuel, ProgramFailed
-from noria.native.calls import Call
-from noria.native.client.files.failed_files import save_kept_files, tail_notes
-from noria.native.client.limits import NativeCallOptions, kept_paths
-from noria.native.client.reports import CallReport
-from noria.native.jail.salvage import tails
-from noria.native.jail.salvage.tails import TAIL_BYTES, tail_lines
-from noria.native.notes import TAIL, connection_lines
-from noria.native.outputs import is_salvage
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.notes import TAIL, connection_lines
+from noria.jail.protocol.outputs import is_salvage
+from noria.jail.salvage import tails
+from noria.jail.salvage.tails import TAIL_BYTES, tail_lines
+from noria.native.files.failed_files import save_kept_files, tail_notes
+from noria.native.limits import NativeCallOptions, kept_paths
+from noria.native.reports import CallReport
 from noria.primitives.errors import InvalidOption
 from tests.cli.command import noria
 from tests.native.jails import require_jail, source_of

@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from noria.client.files.unit_files import UnitFiles
-from noria.native.calls import Call
-from noria.native.client.commands.sbatch import SlurmRequest, parse_mebibytes, parse_minutes, read_request
-from noria.native.client.commands.slurm_advice import SCRIPT_BYTES_MAX, advice_for, warn_of_slurm_scripts
-from noria.native.client.limits import NativeCallOptions
+from noria.jail.protocol.calls import Call
+from noria.native.commands.sbatch import SlurmRequest, parse_mebibytes, parse_minutes, read_request
+from noria.native.commands.slurm_advice import SCRIPT_BYTES_MAX, advice_for, warn_of_slurm_scripts
+from noria.native.limits import NativeCallOptions
 from tests.native.jails import source_of
 
 SCRIPT = """#!/bin/bash

@@ -17,7 +17,7 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from noria.native.conda.locks import NOARCH, SUBDIRS
+from noria.jail.conda.locks import NOARCH, SUBDIRS
 
 SUBDIR = SUBDIRS.get(platform.machine(), "linux-64")
 PLACEHOLDER = "/opt/anaconda1anaconda2anaconda3"

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.status import progress_note
-from noria.native.client.assignment import state
-from noria.native.client.matchmaking.search import MinerOffer, choose_miners
-from noria.native.client.matchmaking.software import MIRROR, has_software, software_lack
+from noria.native.assignment import state
+from noria.native.matchmaking.search import MinerOffer, choose_miners
+from noria.native.matchmaking.software import MIRROR, has_software, software_lack
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import Miner, Submitted, call_of, config_of, native_job
 from tests.native.virtual_jobs import virtual

@@ -3,8 +3,8 @@
 import pytest
 
 from noria.cli.mining.native import NativeOptions
-from noria.native.conda import channels
-from noria.native.conda.channels import InvalidChannels, parse_channels
+from noria.jail.conda import channels
+from noria.jail.conda.channels import InvalidChannels, parse_channels
 from noria.node.config_sources import load_config
 from noria.node.errors import InvalidConfiguration
 from noria.primitives.errors import BadArgument

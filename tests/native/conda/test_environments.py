@@ -17,12 +17,12 @@ from structlog.testing import capture_logs
 
 from noria import NativeExecutor
 from noria._core import MachineFailure
-from noria.native.calls import Call, CommandPackages
-from noria.native.client import local
-from noria.native.conda import archives, environments
-from noria.native.conda.locks import SUBDIRS, conda_need
-from noria.native.outputs import split_output
-from noria.native.packages import Packages
+from noria.jail.conda import archives, environments
+from noria.jail.conda.locks import SUBDIRS, conda_need
+from noria.jail.packages import Packages
+from noria.jail.protocol.calls import Call, CommandPackages
+from noria.jail.protocol.outputs import split_output
+from noria.native import local
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.units.receipts import Status
 from tests.native.conda.channel import PLACEHOLDER, SUBDIR, Channel
@@ -35,9 +35,9 @@ pytestmark = pytest.mark.long
 ENTRY_POINT = "[console_scripts]\ntool = tool:main\n"
 DOOMED = """
 import pathlib, sys
-from noria.native.calls import Call
-from noria.native.machine import Machine, MachineSettings
-from noria.native.packages import Packages
+from noria.jail.protocol.calls import Call
+from noria.jail.machine import Machine, MachineSettings
+from noria.jail.packages import Packages
 folder, channels = pathlib.Path(sys.argv[1]), {"tiny": sys.argv[2]}
 settings = MachineSettings(folder / "machine", 1, 1 << 30, 1 << 30, niceness=0, conda_channels=channels)
 machine = Machine(settings, Packages(folder / "packages", 1 << 30))

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from noria._core import MachineFailure
-from noria.native.client.matchmaking.software import software_lack
-from noria.native.conda import environments
-from noria.native.packages.cache import WheelCache
+from noria.jail.conda import environments
+from noria.jail.packages.cache import WheelCache
+from noria.native.matchmaking.software import software_lack
 
 
 @pytest.mark.parametrize(

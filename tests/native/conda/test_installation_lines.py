@@ -1,6 +1,6 @@
 """The lines that tell of a long installation where no progress bar shows."""
 
-from noria.native.client.job.installations import InstallationLines, line_receiver, lines_to
+from noria.native.job.installations import InstallationLines, line_receiver, lines_to
 
 MINERS = [bytes([number]) * 20 for number in range(5)]
 

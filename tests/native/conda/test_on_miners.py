@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, NoMachine
-from noria.native.client.job import installations
+from noria.native.job import installations
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.conda.channel import SUBDIR
 from tests.native.conda.projects import forge as forge

@@ -8,7 +8,7 @@ import pytest
 
 from noria import Executor, LocalExecutor, NativeExecutor, Pool, RunChanged
 from noria.market.requester.status import progress_note
-from noria.native.client.limits import NativeCallOptions
+from noria.native.limits import NativeCallOptions
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.conda.channel import SUBDIR
 from tests.native.conda.projects import forge as forge

@@ -13,9 +13,9 @@ import msgspec
 import pytest
 
 from noria._core import MachineFailure
-from noria.native.client.conda import lock_of
-from noria.native.conda.locks import Lock, conda_need
-from noria.native.packages import Packages
+from noria.jail.conda.locks import Lock, conda_need
+from noria.jail.packages import Packages
+from noria.native.conda import lock_of
 from noria.primitives.errors import InvalidOption
 from tests.native.conda.channel import SUBDIR, Channel
 from tests.native.conda.projects import forge as forge
@@ -102,7 +102,7 @@ def test_markers_and_files_follow_the_locked_python_and_pips_index(forge, publis
         assert [line for line in lock if ".whl" in line] == [line_of(*server.folder.glob("old/*2014*"))]
 
         # A submitted script has neither a parser nor a solver.
-        script = "from noria.native.client.conda import lock_of; print(*lock_of('env.yml'))"
+        script = "from noria.native.conda import lock_of; print(*lock_of('env.yml'))"
         without = "import sys; sys.modules.update(yaml=None, rattler=None, uv=None)"
         shown = subprocess.check_output([sys.executable, "-c", f"{without}; {script}"], text=True)
         assert tuple(shown.split()) == lock

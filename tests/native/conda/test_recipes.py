@@ -8,12 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from packaging.requirements import Requirement
 
-from noria.native.client.conda import lock_of
-from noria.native.client.conda.channel_names import ChannelNames
-from noria.native.client.conda.lock_files import TITLE, parse_lock
-from noria.native.client.conda.pip_section import requirements_of
-from noria.native.client.conda.recipes import CondaRecipe, RecipeError, read_text, recipe_of_text
-from noria.native.client.conda.solving import stated_lock
+from noria.native.conda import lock_of
+from noria.native.conda.channel_names import ChannelNames
+from noria.native.conda.lock_files import TITLE, parse_lock
+from noria.native.conda.pip_section import requirements_of
+from noria.native.conda.recipes import CondaRecipe, RecipeError, read_text, recipe_of_text
+from noria.native.conda.solving import stated_lock
 from noria.primitives.errors import InvalidOption
 
 pytest.importorskip("yaml")
@@ -45,7 +45,7 @@ SHA = "ab" * 32
 @pytest.fixture(autouse=True)
 def _without_solver(monkeypatch):
     monkeypatch.delenv("NORIA_CONDA_CHANNELS", raising=False)
-    monkeypatch.setattr("noria.native.client.conda.solving.has_rattler", lambda: False)
+    monkeypatch.setattr("noria.native.conda.solving.has_rattler", lambda: False)
 
 
 @pytest.mark.parametrize(

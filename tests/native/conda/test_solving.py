@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from noria.native.client.conda import CondaLocks, lock_of, solving, source_of
-from noria.native.client.conda.lock_files import write_lock
+from noria.native.conda import CondaLocks, lock_of, solving, source_of
+from noria.native.conda.lock_files import write_lock
 from noria.primitives.errors import InvalidOption
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.conda.channel import SUBDIR, Channel
@@ -36,7 +36,7 @@ def test_a_lock_lasts_until_the_packages_of_its_file_change(forge, capsys, monke
     assert "skips Anaconda's channel `defaults`" in capsys.readouterr().err
     newer = publish_later(forge, "a", "2")
     forge.requests.clear()
-    script = "from noria.native.client.conda import lock_of; print(*lock_of('env.yml'))"
+    script = "from noria.native.conda import lock_of; print(*lock_of('env.yml'))"
     without = "import sys; sys.modules.update(yaml=None, rattler=None)"
     shown = subprocess.check_output([sys.executable, "-c", f"{without}; {script}"], text=True)
     assert tuple(shown.split()) == first
@@ -77,7 +77,7 @@ async def test_only_a_call_with_gpus_gets_builds_for_cuda(forge):
 def test_a_resume_folder_keeps_the_locks_that_have_no_other_place(forge, tmp_path, monkeypatch, capsys):
     first = (forge.add("a"),)
     # Unlike a folder's permissions, this stops root too.
-    monkeypatch.setattr("noria.native.client.conda.option.write_lock", write_only_elsewhere)
+    monkeypatch.setattr("noria.native.conda.option.write_lock", write_only_elsewhere)
     values = ["a"], write_environment("a")
     for _ in range(2):
         locks = CondaLocks.for_resume("sweep", is_local=False)

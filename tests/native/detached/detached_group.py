@@ -5,8 +5,8 @@ import pytest
 from noria.market.miner import assignment_table
 from noria.market.requester.assignment import session
 from noria.market.requester.lifecycle import job as lifecycle
-from noria.native.client.assignment import outbox
-from noria.native.client.detached import hiring, job
+from noria.native.assignment import outbox
+from noria.native.detached import hiring, job
 from tests.market.lifecycle.world import Native, a_world
 from tests.native.detached.world import Group
 

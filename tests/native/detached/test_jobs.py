@@ -13,23 +13,23 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from noria.account.jobs import recovery
+from noria.account.jobs.progress import progress_values
+from noria.account.jobs.store import failure_values, job_values, usage_values
 from noria.cli.job.report import describe_job
 from noria.client.files.inputs.details import with_details
-from noria.client.job import recovery
 from noria.client.receipt_files import JobReceipt
-from noria.client.stored_jobs.progress import progress_values
-from noria.client.stored_jobs.store import failure_values, job_values, usage_values
+from noria.jail.machine import Ended
 from noria.market.call_usage import CallUsage
 from noria.market.miner import assignment as miners_assignment
 from noria.market.requester.errors import FundingUnknown, JobClosed, JobStalled, NotFunded
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import patience, top_ups
 from noria.market.requester.transfer.uploads import Uploader
-from noria.native.client.assignment.outbox import NativeOutbox
-from noria.native.client.detached import job
-from noria.native.client.detached.book import OrderBook, OrderBookError
-from noria.native.client.values.stored import store, with_values
-from noria.native.machine import Ended
+from noria.native.assignment.outbox import NativeOutbox
+from noria.native.detached import job
+from noria.native.detached.book import OrderBook, OrderBookError
+from noria.native.values.stored import store, with_values
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id

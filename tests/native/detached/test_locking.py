@@ -7,7 +7,7 @@ import pytest
 
 from noria.bindings.access import ChainAccessError
 from noria.market.requester.lifecycle.patience import Patience
-from noria.native.client.detached.funding import DetachedFunding
+from noria.native.detached.funding import DetachedFunding
 
 
 @pytest.mark.parametrize("is_group", [True, False])

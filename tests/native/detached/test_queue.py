@@ -2,9 +2,9 @@
 
 import pytest
 
+from noria.jail.miner import kept
 from noria.market.messages import NATIVE_DETAILS, NATIVE_WINDOW, UNITS_MAX
 from noria.market.miner import assignment, assignment_table
-from noria.native.miner import kept
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.miner.world import STRANGER, declined
 from tests.native import miner_world

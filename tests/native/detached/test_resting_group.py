@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria.native.client.detached.watchdog import DetachedWatchdog
+from noria.native.detached.watchdog import DetachedWatchdog
 
 
 @pytest.mark.parametrize(

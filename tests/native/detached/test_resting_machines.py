@@ -6,9 +6,9 @@ import pytest
 
 from noria.market.miner.pause import Pause
 from noria.market.requester.machine_names import machine_name
-from noria.native.client.detached import job
-from noria.native.client.detached.assignment import PrepaidInbox
-from noria.native.client.matchmaking.sleepers import ASLEEP
+from noria.native.detached import job
+from noria.native.detached.assignment import PrepaidInbox
+from noria.native.matchmaking.sleepers import ASLEEP
 from noria.primitives.times import format_time
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.native.detached.detached_group import group as group

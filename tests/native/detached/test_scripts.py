@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, Pool, RunChanged
-from noria.native.client.retries.record import AttemptRecord
+from noria.native.retries.record import AttemptRecord
 from tests.cli.command import assert_one_line_error, noria, unwrapped
 from tests.native.detached.sleepers import sleeper
 from tests.native.thread_network import _network  # noqa: F401
@@ -262,7 +262,7 @@ def test_leaving_waits_until_the_due_retries_are_ordered(monkeypatch):
     may_go_on = threading.Event()
     copy = AttemptRecord._copy
     monkeypatch.setattr(AttemptRecord, "_copy", copy_slowly)
-    monkeypatch.setattr("noria.native.client.detached.thread.QUIET_SECONDS", 0)
+    monkeypatch.setattr("noria.native.detached.thread.QUIET_SECONDS", 0)
     with NativeExecutor("18 NOR", **OPTIONS) as executor:
         executor.options(retries=1, checkpoint="state").submit_command(command)
         try:

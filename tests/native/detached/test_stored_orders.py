@@ -10,6 +10,9 @@ from dataclasses import replace
 import pytest
 
 from noria._core import MachineFailure
+from noria.jail.connections.destinations import AllowList
+from noria.jail.connections.repeats import with_repeat
+from noria.jail.process import JailInterrupted
 from noria.market.inline_folders import pack_inline
 from noria.market.messages import (
     DISK_FULL,
@@ -24,9 +27,6 @@ from noria.market.messages import (
 from noria.market.miner import replay
 from noria.market.miner.admission import Declined
 from noria.market.miner.storage import journal, orders, uploads
-from noria.native.connections.destinations import AllowList
-from noria.native.connections.repeats import with_repeat
-from noria.native.jail.process import JailInterrupted
 from noria.work.blobs import files, store
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from noria import NativeExecutor
-from noria.client.stored_jobs import store
+from noria.account.jobs import store
 from noria.market.requester.detached_view import DetachedView, leaving_lines
 from noria.market.requester.status import JobView
-from noria.native.client.detached.announcer import LeaveAnnouncer
-from noria.native.client.detached.book import OrderBook, OrderBookError
+from noria.native.detached.announcer import LeaveAnnouncer
+from noria.native.detached.book import OrderBook, OrderBookError
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error, noria_here
 

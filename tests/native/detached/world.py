@@ -8,16 +8,16 @@ from dataclasses import replace
 
 from noria.bindings.market.views import read_job, read_job_count
 from noria.inference.models.store import ModelStore
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
+from noria.jail.protocol.outputs import split_output
 from noria.market.requester.lifecycle.warnings import MachineTrouble, NetworkTrouble
 from noria.market.requester.units import WorkUnit, make_part
-from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
-from noria.native.client.detached.book import OrderBook
-from noria.native.client.detached.context import DetachedContext
-from noria.native.client.detached.hiring import DetachedOpener
-from noria.native.client.detached.runner import DetachedRunner
-from noria.native.client.matchmaking.search import MinerOffer, NativeSearch, NoNativeOffer
-from noria.native.client.matchmaking.software import SoftwareSurvey
-from noria.native.outputs import split_output
+from noria.native.detached.book import OrderBook
+from noria.native.detached.context import DetachedContext
+from noria.native.detached.hiring import DetachedOpener
+from noria.native.detached.runner import DetachedRunner
+from noria.native.matchmaking.search import MinerOffer, NativeSearch, NoNativeOffer
+from noria.native.matchmaking.software import SoftwareSurvey
 from noria.network.errors import PeerNotConnected
 from tests.contracts.market import REQUESTER, key_of
 from tests.inference.streaming.world import PRICE, Miner

@@ -11,8 +11,8 @@ from noria.bindings.members import vouch
 from noria.bindings.sending import TransactionSender
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import JOB_MARKET
+from noria.jail.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord
 from noria.native.driver.account import driver_key, make_grant
-from noria.native.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR

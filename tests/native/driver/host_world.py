@@ -10,6 +10,13 @@ from dataclasses import dataclass, field
 import pytest
 
 from noria.bindings.typed_data import details_hash, terms_hash
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.driver import hosting, supervisor, support, terms
+from noria.jail.machine import Machine, MachineSettings
+from noria.jail.miner.host import Host
+from noria.jail.miner.kept import KeptResults
+from noria.jail.packages import Packages
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
 from noria.market.messages import (
     NATIVE_DETAILS,
     AskScript,
@@ -21,14 +28,7 @@ from noria.market.messages import (
 )
 from noria.market.miner import replay
 from noria.market.miner.storage.uploads import UploadStore
-from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.driver import hosting, supervisor, support, terms
 from noria.native.driver.account import make_grant
-from noria.native.machine import Machine, MachineSettings
-from noria.native.miner.host import Host
-from noria.native.miner.kept import KeptResults
-from noria.native.packages import Packages
 from tests.market.miner.fake_chain import BOSS, MINER, ROOT, SESSION
 from tests.market.miner.folder_uploads import upload
 from tests.market.miner.world import Requester, a_miner

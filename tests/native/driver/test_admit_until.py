@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from noria.account.funding import sponsors
 from noria.bindings.members import is_member
-from noria.client.funding import sponsors
 from noria.market.miner.grants import LIFE_SECONDS_MAX
 from noria.market.sponsor_requests import AdmitUntil
 from noria.market.sponsorship import Admit, Pay, Pending, Sponsor

@@ -6,6 +6,10 @@ import threading
 
 import pytest
 
+from noria.jail.driver import collection
+from noria.jail.driver.collection import list_changes, read_piece, read_written
+from noria.jail.driver.store import content_hash, fingerprint
+from noria.jail.driver.uptime import Uptime
 from noria.market.messages import (
     OMITTED_MAX,
     PIECE_BYTES_MAX,
@@ -14,10 +18,6 @@ from noria.market.messages import (
     decode_answer,
     encode_message,
 )
-from noria.native.driver import collection
-from noria.native.driver.collection import list_changes, read_piece, read_written
-from noria.native.driver.store import content_hash, fingerprint
-from noria.native.driver.uptime import Uptime
 from noria.work.units.ids import blob_id
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux runs scripts")

@@ -8,13 +8,13 @@ import sys
 
 import pytest
 
+from noria.jail import machine
+from noria.jail.driver import hosting, supervisor, terms
+from noria.jail.protocol.calls import PROGRAM
+from noria.jail.watch import Watch
 from noria.market.messages import AskDetails, Drain, EndJob, activity_digest
 from noria.market.miner.payment import settlement
-from noria.native import machine
-from noria.native.calls import PROGRAM
-from noria.native.driver import hosting, supervisor, terms
 from noria.native.driver.account import make_grant
-from noria.native.jail.watch import Watch
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.work.units.receipts import Status

@@ -8,11 +8,12 @@ import pytest
 from noria.bindings.access import MinerContact
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
+from noria.jail.driver import terms
 from noria.market.requester import inside
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.market.requester.journal import JobJournal
-from noria.native.client.conda import lock_of
-from noria.native.driver import client, terms
+from noria.native.conda import lock_of
+from noria.native.driver import client
 from noria.native.driver.account import make_grant
 from noria.network.errors import DialFailed
 from noria.network.member_names import member_address

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 from noria.bindings.access import ChainAccessError, MinerContact
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.driver import members
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.driver import members
 from noria.network.config import TransportConfig
 from noria.network.member_names import MEMBERS_SUFFIX, label_of
 from noria.network.transport import Transport
-from tests.native.connections.outlet import Outlet
-from tests.native.connections.servers import LoopbackServer, echo
+from tests.jail.connections.outlet import Outlet
+from tests.jail.connections.servers import LoopbackServer, echo
 
 CONFIG = TransportConfig("test", "test", listen=("/ip4/127.0.0.1/tcp/0",))
 NAMES = f"*{MEMBERS_SUFFIX}:{{}}"

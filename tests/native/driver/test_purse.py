@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from noria.account.funding.purse import purse_refusal
+from noria.account.wallet import SponsorUnreached
 from noria.bindings.access import TransactionRefused
 from noria.bindings.market.views import read_floor_price, read_job
 from noria.bindings.sending import CLOSING_GAS_WEI
-from noria.client.funding.purse import purse_refusal
-from noria.client.wallet import SponsorUnreached
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.market.requester.job_contract import PRICE_FACTOR
-from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.driver import purse
 from noria.native.driver.account import driver_key
 from noria.native.driver.purse import PurseError, Settled, default_purse, fill_purse, lost_records, settle

@@ -9,8 +9,8 @@ import pytest
 from noria import NativeExecutor, SandboxWarning
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.inputs.details import details_of, relocated, with_details
-from noria.native.client.backend import NativeBackend
-from noria.native.client.files.details import EARLIER_MAX, CallDetails, note_in_state
+from noria.native.backend import NativeBackend
+from noria.native.files.details import EARLIER_MAX, CallDetails, note_in_state
 from noria.work.files.manifest import FILES_MAX, Entry, Folder
 from noria.work.files.source import FolderSource
 from tests.cli.command import noria

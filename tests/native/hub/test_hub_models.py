@@ -15,9 +15,9 @@ from noria.client.files.hub.advice import LOOKUPS_MAX, SHOWN_MAX, model_advice
 from noria.client.files.hub.cache import LIBRARY_VARIABLES
 from noria.client.files.inputs import snapshot
 from noria.client.files.inputs.trees import amount_of, scan
-from noria.native.client import local
-from noria.work.capture.analysis.libraries import is_without_state
-from noria.work.functions import CannotTravel
+from noria.functions.capture.analysis.libraries import is_without_state
+from noria.functions.captured import CannotTravel
+from noria.native import local
 from tests.cli.command import noria
 from tests.native.hub.hub_cache import FIRST, SECOND, SENT, TINY, download, empty_cache, load, write  # noqa: F401
 from tests.native.jails import require_jail
@@ -271,7 +271,7 @@ def test_a_path_in_initargs_may_be_written_during_a_submit(monkeypatch):
 def test_calls_write_the_large_files_of_initargs_anew_and_read_the_others(monkeypatch):
     require_jail()
     monkeypatch.setattr("noria.client.files.executor_files.COPIED_BYTES_MAX", 0)
-    monkeypatch.setattr("noria.native.jail.placing.COPIED_BYTES_MAX", 0)
+    monkeypatch.setattr("noria.jail.placing.COPIED_BYTES_MAX", 0)
     for name in "log", "run/last", "run/weights", "data":
         write(Path(name), "old")
 
@@ -338,7 +338,7 @@ def test_an_older_resume_folder_keeps_its_keys_despite_a_path_in_initargs(monkey
             return executor.submit(os.urandom, 8).result()
 
     with monkeypatch.context() as released:
-        released.setattr("noria.native.client.backend.NativeCalls.send_initargs", lambda *_: None)
+        released.setattr("noria.native.backend.NativeCalls.send_initargs", lambda *_: None)
         first = run()
     assert run() == first
 

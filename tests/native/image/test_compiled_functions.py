@@ -5,8 +5,8 @@ import pkgutil
 import pytest
 from msgspec import _core as library
 
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.image.reducers import PickleDependencies, reduce_object
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.image.reducers import PickleDependencies, reduce_object
 
 
 class Handle:

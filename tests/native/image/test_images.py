@@ -8,8 +8,8 @@ import pytest
 
 from noria import CannotTravel, NativeExecutor
 from noria.native.bootstrap.misses import MISSED
-from noria.native.client.image.reducers import cache_entries
-from noria.native.client.reports import CallReport
+from noria.native.image.reducers import cache_entries
+from noria.native.reports import CallReport
 from noria.primitives.errors import InvalidOption
 from tests.native.image_fixtures import script as script
 
@@ -101,9 +101,9 @@ def test_modules_stay_warm_and_the_scripts_variables_do_not(script):
 @pytest.mark.long
 def test_the_later_items_of_a_map_see_the_state_at_its_start(script):
     text = """
-        import noria.native.client.backend
+        import noria.native.backend
         # Only the first item is then encoded before `map` returns.
-        noria.native.client.backend.WINDOW = 1
+        noria.native.backend.WINDOW = 1
         A = B = C = D = E = 1
         def plain(): return A
         def wrapped(_): return B

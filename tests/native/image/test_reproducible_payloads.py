@@ -14,7 +14,7 @@ def survey(name):
 """
 SCRIPT = """
 import hashlib, sys
-from noria.native.client.functions import NativeFunction
+from noria.native.functions import NativeFunction
 
 # From here on, the module and the bootstrap use a cache that is empty in the first run.
 sys.pycache_prefix = "cache"

@@ -15,7 +15,7 @@ def load():
     return [SCALE * text, os.urandom(8)]
 """
 WITHOUT_COPIES = """
-from noria.native.jail import placing
+from noria.jail import placing
 placing.COPIED_BYTES_MAX = 0
 """
 

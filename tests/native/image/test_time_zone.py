@@ -8,12 +8,12 @@ import pytest
 
 from noria import NativeExecutor
 from noria.batch.native.record import opened_record
-from noria.native.calls import Call
-from noria.native.client.functions import NativeFunction
-from noria.native.client.image.build import ImageBuilder
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.hints import JailHints, hints_in
-from noria.work.preludes.call_setup import call_setup
+from noria.functions.preludes.call_setup import call_setup
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.hints import JailHints, hints_in
+from noria.native.functions import NativeFunction
+from noria.native.image.build import ImageBuilder
+from noria.native.image.origins import ModuleTransferPolicy
 from tests.native.jails import require_jail
 from tests.native.warm_jail import run, send  # noqa: F401
 
@@ -87,7 +87,7 @@ def test_a_command_gets_the_zone_or_a_warning(move_to, tmp_path, monkeypatch):
             move_to(zone)
             future = made.submit_command(command)
             assert (int(future.result()), future.log) == (hour, "")
-        monkeypatch.setattr("noria.native.machine.hints_in", lambda _: JailHints())
+        monkeypatch.setattr("noria.jail.machine.hints_in", lambda _: JailHints())
         assert int(made.submit_command(["env", "TZ=XYZ-3", *command]).result()) == 7
         with pytest.warns(RuntimeWarning, match="ran in UTC"):
             assert int(made.submit_command(command).result()) == 4

@@ -9,7 +9,7 @@ import dask
 import pytest
 
 from noria import NativeExecutor
-from noria.native.client.identity.calls import NativeIdentities
+from noria.native.identity.calls import NativeIdentities
 from tests.native import image_fixtures
 from tests.native.jails import require_jail
 

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from noria.native.client.assignment import holders
-from noria.native.client.assignment.holders import FileHolders, marks_of, sample_of
+from noria.native.assignment import holders
+from noria.native.assignment.holders import FileHolders, marks_of, sample_of
 from noria.work.files.manifest import Entry, Folder
 from tests.native import fake_miners
 from tests.native.fake_miners import Miner, call_of, ended, native_job, now

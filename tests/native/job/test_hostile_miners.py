@@ -6,8 +6,8 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from noria.jail.protocol.calls import OUTPUT_BYTES_MAX
 from noria.market.requester.errors import BudgetSpent, NoAgreement
-from noria.native.calls import OUTPUT_BYTES_MAX
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.units.receipts import Status
 from tests.market.requester.fakes import content_of

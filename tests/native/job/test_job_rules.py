@@ -9,13 +9,13 @@ import msgspec
 import pytest
 
 from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt
+from noria.jail.protocol.outputs import split_output, spooled
 from noria.market.messages import DISK_FULL, Ordered, Refused
 from noria.market.requester.closing_report import closing_lines, shortfalls
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import explain
-from noria.native.client.assignment import session, state
-from noria.native.outputs import split_output, spooled
+from noria.native.assignment import session, state
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR
 from noria.work.files.source import ChunkUnavailable

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 import pytest
 from msgspec.structs import replace
 
+from noria.account.wallet import open_wallet
 from noria.client.job.settings import settings_of
 from noria.client.receipt_files import JobReceipt
-from noria.client.wallet import open_wallet
+from noria.jail.protocol.calls import PROGRAM, Call, pack_header
+from noria.jail.protocol.outputs import split_output
 from noria.market.requester.errors import BudgetSpent, NoMachine
 from noria.market.requester.units import WorkUnit, make_part
-from noria.native.calls import PROGRAM, Call, pack_header
-from noria.native.client.thread import NOT_OPEN, NativeJobThread
-from noria.native.outputs import split_output
+from noria.native.thread import NOT_OPEN, NativeJobThread
 from noria.primitives.addresses import parse_address
 from tests.cli.command import noria, unwrapped
 from tests.client.runtime import python_runtime
@@ -70,7 +70,7 @@ def test_a_call_that_cannot_run_locks_no_money(call, options, error, words):
 
 def test_a_slow_opening_says_what_it_waits_for(monkeypatch):
     told = []
-    monkeypatch.setattr("noria.native.client.thread.WARN_SECONDS", 0)
+    monkeypatch.setattr("noria.native.thread.WARN_SECONDS", 0)
     with job_thread(replicas=2) as thread:
         monkeypatch.setattr(thread, "_warn_waiting", told.append)
         with pytest.raises(NoMachine):

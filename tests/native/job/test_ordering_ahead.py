@@ -9,7 +9,7 @@ import pytest
 
 from noria.market.requester.closing_report import closing_lines, shortfalls
 from noria.market.requester.errors import BudgetSpent
-from noria.native.client.assignment import state
+from noria.native.assignment import state
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
 from tests.native.fake_miners import CORE_SECOND, Miner, Submitted, call_of, ended, native_job, now

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from noria.market.messages import Collect, Hello, Native, decode_request
 from noria.market.requester.errors import NoMachine
-from noria.native.client.files.mirror import LACKS_MIRROR
-from noria.native.client.matchmaking.search import NativeSearch, NoNativeOffer
-from noria.native.client.matchmaking.software import SoftwareSurvey, software_lack
+from noria.native.files.mirror import LACKS_MIRROR
+from noria.native.matchmaking.search import NativeSearch, NoNativeOffer
+from noria.native.matchmaking.software import SoftwareSurvey, software_lack
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import OLDEST_PEER, PEER_TOO_OLD, release_of
 from tests.market.requester.fakes import PREVIOUS, ROOT, TODAY, TOO_OLD, key_of

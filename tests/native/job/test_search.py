@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from noria.market.messages import NativeOffer
-from noria.native.client.matchmaking.search import MinerOffer, choose_miners, no_machine
-from noria.native.client.thread import native_config
+from noria.native.matchmaking.search import MinerOffer, choose_miners, no_machine
+from noria.native.thread import native_config
 from noria.primitives.types import Address
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import GIB, Miner, Submitted, call_of, config_of

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from noria.client.machines.asking import ask_activity
+from noria.account.machines.asking import ask_activity
 from noria.market.messages import (
     AskActivity,
     AskDetails,

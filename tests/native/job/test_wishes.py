@@ -22,10 +22,10 @@ from noria.market.miner.context import MinerContext
 from noria.market.requester.assignment.connection import AGENT_SECONDS
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.machine_wish import MachineWish
-from noria.native.client.detached.book import OrderBook
-from noria.native.client.matchmaking import search
-from noria.native.client.matchmaking.labels import knows_labels
-from noria.native.client.matchmaking.search import NativeSearch
+from noria.native.detached.book import OrderBook
+from noria.native.matchmaking import search
+from noria.native.matchmaking.labels import knows_labels
+from noria.native.matchmaking.search import NativeSearch
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.miner.fake_chain import BOSS
 from tests.market.miner.fake_chain import ROOT as MINERS_ROOT

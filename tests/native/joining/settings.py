@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from noria.client.maps.call_costs import CallCosts
-from noria.native.client import grouping
+from noria.native import grouping
 from tests.cli.command import NORIA, noria
 from tests.native.jails import require_jail
 

@@ -8,12 +8,12 @@ import pytest
 
 from noria import NativeExecutor
 from noria.client.maps.call_costs import CallCosts
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.client.grouping import NETWORK_SECONDS, NativeGrouping
-from noria.native.client.joining import joiner
-from noria.native.client.joining.joiner import SHOWN_PER_CORE
-from noria.native.client.local import LocalJob
-from noria.native.outputs import pack_output
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
+from noria.jail.protocol.outputs import pack_output
+from noria.native.grouping import NETWORK_SECONDS, NativeGrouping
+from noria.native.joining import joiner
+from noria.native.joining.joiner import SHOWN_PER_CORE
+from noria.native.local import LocalJob
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status
 from tests.native.joining.programs import WAIT_SECONDS, until

@@ -6,16 +6,16 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from noria.jail.protocol import joined
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.joined import EarlierOutcome, FurtherCall, JoinedRun, pack_earlier, pack_further
+from noria.jail.protocol.outputs import pack_output
+from noria.jail.run import Ended
 from noria.market.call_usage import CallUsage, usage_in, without_last_usage, without_usage
-from noria.native import joined
 from noria.native.bootstrap.references import SECTION
-from noria.native.calls import Call
-from noria.native.client.reports import without_reports
-from noria.native.joined import EarlierOutcome, FurtherCall, JoinedRun, pack_earlier, pack_further
-from noria.native.outputs import pack_output
-from noria.native.run import Ended
+from noria.native.reports import without_reports
+from noria.work.errors import MalformedResult
 from noria.work.files.manifest import EMPTY_FOLDER, InvalidFolder
-from noria.work.results.decode import MalformedResult
 from noria.work.units.logs import LOG_BYTES_MAX, LogBuffer
 from noria.work.units.receipts import Status
 

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from noria import NativeExecutor
-from noria.native.lanes import OpenJail
+from noria.jail.lanes import OpenJail
 from tests.native.joining.comparison import compare
 from tests.native.joining.programs import generate
 from tests.native.joining.settings import calls_seem_short as calls_seem_short

@@ -5,7 +5,7 @@ from concurrent.futures import wait
 import pytest
 
 from noria import NativeExecutor
-from noria.native.joined import JoinedRun
+from noria.jail.protocol.joined import JoinedRun
 from noria.primitives.errors import InvalidOption
 from tests.native.jails import require_jail
 from tests.native.joining import cases

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor
-from noria.native.client.assignment import attempts
+from noria.native.assignment import attempts
 from tests.cli.command import noria
 from tests.native.fake_miners import Miner, call_of, ended, native_job
 from tests.native.joining.programs import WAIT_SECONDS, until

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from noria import MalformedResult, OutOfFuel
-from noria.native import joined
-from noria.native.joined import LINE_START, pack_earlier
+from noria.jail.protocol import joined
+from noria.jail.protocol.joined import LINE_START, pack_earlier
 from noria.primitives.system.limits import total_cores
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id

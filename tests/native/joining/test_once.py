@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor
-from noria.native.jail.process import JailInterrupted
-from noria.native.joined import JoinedRun
-from noria.native.lanes import OpenJail
-from noria.work.faults import NodeFault
+from noria.jail.lanes import OpenJail
+from noria.jail.process import JailInterrupted
+from noria.jail.protocol.joined import JoinedRun
+from noria.work.errors import NodeFault
 from tests.market.requester.fakes import PREVIOUS, TODAY
 from tests.native.fake_miners import Miner, Submitted, call_of, ended, native_job
 from tests.native.joining.pauses import CALLS, FOREVER, submit_together, warm_executor
@@ -43,7 +43,7 @@ class Runs:
 def test_exactly_the_calls_that_were_not_cancelled_run(monkeypatch):
     with warm_executor(1) as executor:
         runs = Runs(monkeypatch)
-        monkeypatch.setattr("noria.native.joined.START_SECONDS", WAIT_SECONDS)
+        monkeypatch.setattr("noria.jail.protocol.joined.START_SECONDS", WAIT_SECONDS)
         futures = submit_together(executor, {})
         until(lambda: runs.is_held)
         cancelled = [future for future in futures[::2] if future.cancel()]
@@ -67,7 +67,7 @@ def test_the_calls_behind_an_endless_one_can_be_cancelled_again():
 def test_a_stop_in_a_silent_unit_repeats_no_neighbour(monkeypatch, seconds):
     with warm_executor(1) as executor:
         runs = Runs(monkeypatch)
-        monkeypatch.setattr("noria.native.joined.START_SECONDS", WAIT_SECONDS)
+        monkeypatch.setattr("noria.jail.protocol.joined.START_SECONDS", WAIT_SECONDS)
         futures = submit_together(executor, {6: seconds})
         until(lambda: runs.is_held)
         stopped = futures.pop(5)
@@ -81,7 +81,7 @@ def test_a_stop_in_a_silent_unit_repeats_no_neighbour(monkeypatch, seconds):
 @pytest.mark.long
 def test_a_miners_fault_in_a_later_call_repeats_no_neighbour(monkeypatch):
     with warm_executor(1) as executor:
-        monkeypatch.setattr("noria.native.joined.START_SECONDS", WAIT_SECONDS)
+        monkeypatch.setattr("noria.jail.protocol.joined.START_SECONDS", WAIT_SECONDS)
         of = JoinedRun.of
         monkeypatch.setattr(JoinedRun, "of", lambda *given, is_local: of(*given, is_local=False))
         runs = Runs(monkeypatch)
@@ -103,8 +103,8 @@ def test_a_miners_fault_in_a_later_call_repeats_no_neighbour(monkeypatch):
 @pytest.mark.long
 def test_an_interrupted_call_starts_again_with_its_own_file(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("noria.native.restarts.PAUSES_SECONDS", (0, 0))
-    monkeypatch.setattr("noria.native.joined.START_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr("noria.jail.restarts.PAUSES_SECONDS", (0, 0))
+    monkeypatch.setattr("noria.jail.protocol.joined.START_SECONDS", WAIT_SECONDS)
     paths = [Path(f"{number}.txt") for number in range(CALLS)]
     for path in paths:
         path.write_text(path.stem)

@@ -2,10 +2,10 @@
 
 import pytest
 
+from noria.jail.protocol.calls import PROGRAM
 from noria.market.requester.units import Part, WorkUnit
-from noria.native.calls import PROGRAM
-from noria.native.client.joining import own_unit
-from noria.native.client.joining.own_unit import LATE_BYTES_MAX, LateHashedUnit, joinable_unit_type
+from noria.native.joining import own_unit
+from noria.native.joining.own_unit import LATE_BYTES_MAX, LateHashedUnit, joinable_unit_type
 
 PARTS = Part(b"header", None), Part(bytes(400_000), None), Part(b"arguments", None)
 

@@ -8,8 +8,8 @@ import pytest
 
 from noria import NativeExecutor
 from noria._core import MachineFailure
-from noria.native.gpus.builds import check_builds
-from noria.native.gpus.devices import Gpu
+from noria.jail.gpus.builds import check_builds
+from noria.jail.gpus.devices import Gpu
 from tests.native.jails import require_jail
 
 torch = pytest.importorskip("torch")

@@ -12,7 +12,7 @@ pytest.importorskip("torch")
 SCRIPT = """
 import functools, pytest, torch
 from noria import NativeExecutor
-from noria.work.capture.origins import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 
 def build():
     return torch.nn.utils.parametrizations.weight_norm(torch.nn.Linear(2, 2))

@@ -10,12 +10,12 @@ from unittest.mock import patch
 import pytest
 
 from noria import NativeExecutor, Pool, Remote
+from noria.native import results as decoding
 from noria.native.bootstrap.tensors import ITEM_BYTES
-from noria.native.client import results as decoding
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.pickling import Parcel
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.pickling import Parcel
 from noria.primitives.voice import Once
-from noria.work.results.decode import MalformedResult
+from noria.work.errors import MalformedResult
 from tests.native.jails import require_jail
 from tests.native.values.tensor_forms import decoded, form
 

@@ -17,17 +17,18 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.outside import OutsideNames
 from noria.client.files.views import ViewFiles
 from noria.cluster.native.offers import MIRROR, need_of, place_of
+from noria.functions.captured import CannotTravel
+from noria.jail.declared import APPENDIX, LISTING
+from noria.jail.protocol.calls import Call, InvalidCall, pack_header
 from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.native.bootstrap import appendix
-from noria.native.calls import Call, InvalidCall, pack_header
-from noria.native.client.files.declared import save_outputs
-from noria.native.client.matchmaking.search import upgrade_advice
-from noria.native.client.matchmaking.software import software_lack
-from noria.native.jail.declared import APPENDIX, LISTING
+from noria.native.files.declared import save_outputs
+from noria.native.matchmaking.search import upgrade_advice
+from noria.native.matchmaking.software import software_lack
 from noria.primitives.errors import InvalidOption
+from noria.work.errors import MalformedResult
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
-from noria.work.functions import CannotTravel, MalformedResult
 from noria.work.units.ids import blob_id
 from tests.cluster.native.world import an_agent
 from tests.native.outputs.pipeline import state

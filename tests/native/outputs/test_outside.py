@@ -9,7 +9,7 @@ import pytest
 
 from noria import NativeExecutor, ProgramFailed
 from noria.client.files.delivery.backups import Backups
-from noria.native.jail.mounts.view import View
+from noria.jail.mounts.view import View
 from noria.primitives.errors import Error
 from tests.native.jails import require_jail
 from tests.native.outputs.pipeline import state
@@ -104,7 +104,7 @@ def test_an_output_that_is_a_link_in_the_call_says_so():
 def test_a_folder_that_the_owner_offers_is_refused(tmp_path, monkeypatch, mirror):
     (tmp_path / "offered").mkdir()
     path = tmp_path / "offered/a"
-    monkeypatch.setattr("noria.native.machine.View", lambda _, *others: View([path.parent], *others))
+    monkeypatch.setattr("noria.jail.machine.View", lambda _, *others: View([path.parent], *others))
     with (
         local(mirror=mirror) as executor,
         pytest.raises(Error, match=r"cannot write its output .* make a link"),

@@ -11,17 +11,17 @@ import pytest
 from noria.client.errors import ProgramFailed
 from noria.client.files.diagnostics.advice import STAYED_BEHIND
 from noria.client.files.unit_files import UnitFiles
+from noria.functions.results.decode import file_advice
+from noria.jail.protocol.calls import split_input
+from noria.jail.protocol.outputs import pack_output, with_checkpoint
 from noria.market.requester import machine_names
-from noria.native.calls import split_input
-from noria.native.client.future import NativeFuture
-from noria.native.client.job.units import NativeDisagreement
-from noria.native.client.retries.outcome import failure_text, name_machines
-from noria.native.client.retries.record import AttemptRecord
-from noria.native.client.retries.series import AttemptSeries
-from noria.native.outputs import pack_output, with_checkpoint
+from noria.native.future import NativeFuture
+from noria.native.job.units import NativeDisagreement
+from noria.native.retries.outcome import failure_text, name_machines
+from noria.native.retries.record import AttemptRecord
+from noria.native.retries.series import AttemptSeries
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.guest.container import Raised, pack_raised
-from noria.work.results.decode import file_advice
 from noria.work.units.receipts import Status
 from tests.native.fake_miners import CORE_SECOND, Miner, call_of, chunks_of, native_job, now
 from tests.native.virtual_jobs import virtual

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from noria import FileNotWritten, NativeExecutor, OutOfFuel
-from noria.native import machine
+from noria.jail import machine
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 

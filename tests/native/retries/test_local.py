@@ -21,9 +21,9 @@ from noria import (
     SandboxWarning,
     UnencodableValue,
 )
-from noria.native.client.local import LocalJob
-from noria.native.client.retries.record import AttemptRecord
-from noria.native.client.retries.series import AttemptSeries
+from noria.native.local import LocalJob
+from noria.native.retries.record import AttemptRecord
+from noria.native.retries.series import AttemptSeries
 from tests.native.jails import require_jail
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.* wrote its checkpoint")]

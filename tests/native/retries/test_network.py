@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 from noria import BudgetSpent, Executor, NativeExecutor, NoMachine, OutOfFuel, Pool
-from noria.client.stored_jobs.progress import progress_values
-from noria.client.stored_jobs.store import failure_values, usage_values
-from noria.client.wallet import open_wallet
+from noria.account.jobs.progress import progress_values
+from noria.account.jobs.store import failure_values, usage_values
+from noria.account.wallet import open_wallet
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.market.requester.journal import JobJournal
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.client.assignment import attempts
-from noria.native.client.backend import NativeBackend
-from noria.native.client.future import NativeFuture
+from noria.native.assignment import attempts
+from noria.native.backend import NativeBackend
+from noria.native.future import NativeFuture
 from noria.node.config_sources import load_config
 from noria.node.devnet.processes import kill_node, running, start_nodes
 from noria.node.devnet.settings import change_settings
@@ -155,8 +155,8 @@ def test_a_kept_result_is_found_although_its_file_has_another_time(miners, monke
     with monkeypatch.context() as patch:
         # A script that dies leaves its results at the miner, and none in its folder.
         patch.setattr(NativeFuture, "receive", unsaved)
-        patch.setattr("noria.native.client.resume.unit.ResumedUnit.save", lambda *_: None)
-        patch.setattr("noria.native.client.resume.unit.forget_sent", lambda _: None)
+        patch.setattr("noria.native.resume.unit.ResumedUnit.save", lambda *_: None)
+        patch.setattr("noria.native.resume.unit.forget_sent", lambda _: None)
         patch.setattr(NativeBackend, "_details", first_as_released)
         earlier = times_seen(1_000, "without details", "touched")
     *kept, new = times_seen(

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.native.client.reports import CallReport
-from noria.native.client.retries import record as records
-from noria.native.client.retries.record import STATE, AttemptRecord
-from noria.native.client.retries.series import AttemptSeries
-from noria.native.outputs import spooled
+from noria.jail.protocol.outputs import spooled
+from noria.native.reports import CallReport
+from noria.native.retries import record as records
+from noria.native.retries.record import STATE, AttemptRecord
+from noria.native.retries.series import AttemptSeries
 from noria.primitives.errors import OperationError
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.units.ids import blob_id

@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from noria import FileNotWritten, NativeExecutor, ProgramFailed
-from noria.native.calls import FUEL_PER_CORE_SECOND, Call, InvalidCall, pack_header
-from noria.native.client.limits import NativeCallOptions
-from noria.native.client.retries.series import AttemptSeries
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND, Call, InvalidCall, pack_header
+from noria.native.limits import NativeCallOptions
+from noria.native.retries.series import AttemptSeries
 from tests.native.jails import require_jail
 
 

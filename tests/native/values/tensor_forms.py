@@ -1,7 +1,7 @@
 """Results with a tensor, as a dishonest miner could write them."""
 
 from noria.native.bootstrap.tensors import FORM, TensorForm
-from noria.native.client.results import decode_output
+from noria.native.results import decode_output
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
 

@@ -14,7 +14,7 @@ import pytest
 from noria import MachineTrouble, NativeExecutor
 from noria.native.bootstrap import calls
 from noria.native.bootstrap.chunks import call_some
-from noria.native.client.functions import NativeFunction
+from noria.native.functions import NativeFunction
 from noria.work.guest.kinds import UnencodableValue
 from tests.native.image_fixtures import script  # noqa: F401
 from tests.native.jails import require_jail
@@ -86,7 +86,7 @@ def test_long_arguments_keep_their_identities_and_their_state_at_the_submit(exec
 
 @pytest.mark.long
 def test_a_large_table_is_held_once_while_it_is_decoded(executor, monkeypatch):
-    monkeypatch.setattr("noria.work.results.decoder.MAX_BYTES", 1 << 20)
+    monkeypatch.setattr("noria.functions.results.decoder.MAX_BYTES", 1 << 20)
     table = pd.DataFrame(
         {number: np.arange(COUNT // 2, dtype="dq"[number % 2]) + number for number in range(17)}
     )
@@ -145,7 +145,7 @@ def test_a_large_result_waits_for_room_in_the_resume_folder(tmp_path, monkeypatc
         raise OSError(errno.ENOSPC, "No space left on device")
 
     require_jail()
-    monkeypatch.setattr("noria.native.client.resume.unit.save_appendix", fail_once)
+    monkeypatch.setattr("noria.native.resume.unit.save_appendix", fail_once)
     with pytest.warns(MachineTrouble, match="No space"), NativeExecutor.local(1, resume=tmp_path) as executor:
         assert executor.submit(bytes, 2_000_000).result() == bytes(2_000_000)
     assert len(list(tmp_path.glob("*/values/*"))) == 1

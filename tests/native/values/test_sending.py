@@ -13,19 +13,19 @@ import pytest
 from noria import ArchiveTooLarge, CannotTravel
 from noria.client.files.inputs.hashing import Version, hash_file
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
+from noria.functions.capture.large.stored import ValueNotStored
+from noria.jail.protocol.outputs import spooled
 from noria.native.bootstrap.appendix import APPENDED, EXTENSION, NAME
-from noria.native.client.functions import NativeFunction
-from noria.native.client.identity.images import value_of
-from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.pickling import Parcel
-from noria.native.client.values import stored
-from noria.native.client.values.returned import appendix_of
-from noria.native.outputs import spooled
-from noria.work.capture.large.stored import ValueNotStored
+from noria.native.functions import NativeFunction
+from noria.native.identity.images import value_of
+from noria.native.image.origins import ModuleTransferPolicy
+from noria.native.pickling import Parcel
+from noria.native.values import stored
+from noria.native.values.returned import appendix_of
+from noria.work.errors import MalformedResult
 from noria.work.files.manifest import Entry, Folder
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
-from noria.work.results.decode import MalformedResult
 from noria.work.units.ids import blob_id
 
 DATA = random.Random(1).randbytes(3 << 20)
@@ -134,8 +134,8 @@ def test_a_full_disk_is_named_and_keeps_no_part_of_the_value(monkeypatch, tmp_pa
         yield DATA
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("noria.work.capture.large.stored.process_folder", lambda: tmp_path)
-    monkeypatch.setattr("noria.work.capture.large.stored._in_chunks", fill)
+    monkeypatch.setattr("noria.functions.capture.large.stored.process_folder", lambda: tmp_path)
+    monkeypatch.setattr("noria.functions.capture.large.stored._in_chunks", fill)
     data = DATA[1:]
     for function, arguments in (len, [data]), (lambda: data, []):
         with pytest.raises(ValueNotStored, match=r"No space.*TMPDIR") as raised:

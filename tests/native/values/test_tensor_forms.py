@@ -13,9 +13,9 @@ from noria import Remote
 from noria.native.bootstrap.references import FILE_BYTES
 from noria.native.bootstrap.storages import memory_of
 from noria.native.bootstrap.tensors import DIMENSIONS_MAX, STATE, UNSTORED_MAX
-from noria.native.client.image.sink import PickleSink
-from noria.native.client.values.tensors import StateDict
-from noria.work.results.decode import MalformedResult
+from noria.native.image.sink import PickleSink
+from noria.native.values.tensors import StateDict
+from noria.work.errors import MalformedResult
 from tests.native.values.tensor_forms import decoded, form
 
 

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from noria._core import UpstreamFailure
-from noria.client.providers import endpoint
+from noria.account.providers import endpoint
 from noria.node.dev.forking import upstream
 from noria.node.dev.forking.forked_state import ForkedState
 from noria.node.dev.forking.upstream import UpstreamNode, UpstreamRefusal

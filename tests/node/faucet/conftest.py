@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import httpx
 import pytest
 
+from noria.account.funding import public_faucets
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.sending import TransactionSender
-from noria.client.funding import public_faucets
 from noria.execution.accounts import dev_accounts
 from noria.execution.dev.chain import DevChain
 from noria.node.faucet import Faucet

@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import send_transaction
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.node import faucet, faucet_ledger

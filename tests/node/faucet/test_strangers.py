@@ -8,17 +8,17 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.funding import public_faucets
+from noria.account.funding.sponsors import PaymentUnconfirmed
+from noria.account.providers import node_errors
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import GroupNetwork, PublicNetwork, save_network
+from noria.account.wallet import FaucetsDecline, NoFaucet, Wallet, request_funds
 from noria.bindings.sending import send_transaction
 from noria.cli.job.run import BUDGET
 from noria.cli.wallet.funds import draw_faucet
-from noria.client.funding import public_faucets
-from noria.client.funding.sponsors import PaymentUnconfirmed
 from noria.client.job.setup import GAS_WEI, Connected, fund
-from noria.client.providers import node_errors
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import GroupNetwork, PublicNetwork, save_network
-from noria.client.wallet import FaucetsDecline, NoFaucet, Wallet, request_funds
 from noria.datasets.owner.offer import _fund_new_account
 from noria.execution.spec.parameters import mainnet_parameters
 from noria.hosting.client.lease import Lease, LeaseError

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 from structlog.testing import capture_logs
 
+from noria.account.funding.sponsors import read_outcome, seek_admission
 from noria.bindings.members import is_member, read_objectors, retire
 from noria.bindings.sending import TransactionSender
-from noria.client.funding.sponsors import read_outcome, seek_admission
 from noria.market.sponsorship import CONTEXT, Admit, Admitted, Outcome, Pending
 from noria.node.group import admissions
 from noria.node.group import issued as store

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from noria.client.wallet import FAUCET_WEI
+from noria.account.wallet import FAUCET_WEI
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.market.requester.lifecycle.top_ups import RESERVE_WEI_MAX
 from noria.market.sponsorship import Pay
-from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.node.group.errors import GroupError
 from noria.node.group.genesis import FUND, PARAMETERS
 from noria.node.group.issued import FILE, OWN, PAYMENTS_MAX, IssuedInvitations

@@ -23,12 +23,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from noria._core import Engine
+from noria.account.funding.sponsors import PaymentUnconfirmed, read_outcome
+from noria.account.providers.saved_network import GroupNetwork, save_network
+from noria.account.wallet import GroupDeclines, Wallet, faucet
 from noria.bindings.access import NotANode
-from noria.client.funding.sponsors import PaymentUnconfirmed, read_outcome
 from noria.client.job.settings import settings_of
 from noria.client.job.setup import Connected, JobProgram, fund, fund_default, fund_patiently, job_config
-from noria.client.providers.saved_network import GroupNetwork, save_network
-from noria.client.wallet import GroupDeclines, Wallet, faucet
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.requester.errors import FundingUnknown, NotFunded

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.client.providers.light.folder import Memory, read_folder
+from noria.account.providers.light.folder import Memory, read_folder
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.execution.system_contracts import MINER_REGISTRY
@@ -20,9 +20,9 @@ from noria.node.voters import handover_problem, paired_epochs
 from noria.operate.miner.registry.registration import register_call, unbond_call
 from noria.operate.miner.registry.voters import LEAVING_EPOCHS, describe_voting
 from noria.primitives.types import NOR
+from tests.account.providers.light.world import World
 from tests.chain.harness import PARAMETERS, address, key
 from tests.chain.transfers import transfer
-from tests.client.providers.light.world import World
 from tests.node.joining import started
 from tests.node.networked import Networked
 from tests.node.storage.pruned_nodes import LEAST, restart

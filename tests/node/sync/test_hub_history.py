@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria._core import Engine, HistoryRemoved, InvalidRequest
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
 from noria.chain.pruning import Retention
@@ -17,7 +18,6 @@ from noria.chain.recovery import open_chain
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.hub import calls
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution import hub_history
 from noria.execution.accounts import dev_accounts
 from noria.execution.contract import ChainHub

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from noria.client.providers.rpc_access import ChainFacts
+from noria.account.providers.rpc_access import ChainFacts
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.operate.miner.registry.leaving import ENDS_THE_CHAIN, leave_registry, start_unbonding
 from noria.primitives.errors import OperationError

@@ -15,9 +15,9 @@ import pytest
 
 from noria.cli.job.submitted import _file_lines, _file_warnings
 from noria.client.files.delivery import writer
+from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
-from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import collecting, records, watching
 from noria.operate.submitted.collecting import collect_files, save_sent
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink

@@ -1,6 +1,6 @@
 import pytest
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from tests.oracle.chain import oracle_chain
 from tests.oracle.client.world import World
 from tests.oracle.https import HttpsServer

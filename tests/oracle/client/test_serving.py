@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted
-from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client import clock
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.errors import NoFreshValue, NotTheSigner, OracleError

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.client.providers.node_errors import CallFailed
+from noria.account.providers.node_errors import CallFailed
 from noria.oracle.client import reports
 from noria.oracle.client.explanation import MemberView, diagnose
 from noria.oracle.client.history import PRUNED, find_event

@@ -6,7 +6,7 @@ import threading
 from contextlib import asynccontextmanager
 from urllib.request import ProxyHandler, build_opener
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.operate.servers.oracle_gateway import OracleGateway
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.gateway.function import GatewayFunction

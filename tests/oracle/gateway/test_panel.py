@@ -8,8 +8,8 @@ from functools import cache
 
 import pytest
 
+from noria.account.providers.node_errors import WrongNetwork
 from noria.bindings.access import CallReverted, ChainAccessError
-from noria.client.providers.node_errors import WrongNetwork
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.fetching.page import Page
 from noria.oracle.gateway.app import OracleGatewayApp

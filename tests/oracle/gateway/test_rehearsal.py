@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.node.dev.oracle import StandInConfig
 from noria.operate.servers.oracle_gateway import GatewayStuck
 from noria.oracle.client.explanation import GATEWAY_NOTE, explain_request

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from typer.testing import CliRunner
 
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.client.names import child_folder, remember_child
 from noria.cli.main import app
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client import mirrors
 from noria.oracle.client.mirror_keeper import FAILURES_MAX, PAYMENTS_MAX
 from noria.oracle.mirror import MirrorError

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import TransactionSender
 from noria.childchain.client.names import KnownChild, remember_child
 from noria.childchain.hub import calls
 from noria.childchain.node.service import ChildNode
 from noria.childchain.operator import sequencer
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.oracle.client import mirror_keeper
 from noria.oracle.client.mirror_keeper import MirrorKeeper

@@ -12,9 +12,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.calls import call_data
-from noria.client.providers.rpc_access import RpcAccess
 from noria.node.devnet.layout import Network, NodeEntry, has_network, load_network
 from noria.node.devnet.processes import stop_nodes
 from noria.node.devnet.settings import change_settings

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 
+from noria.functions.capture import archive
+from noria.functions.captured import capture
+from noria.functions.preludes.results_text import stripped
 from noria.oracle import extract
 from noria.oracle.fetching.page import CONTENT_BYTES_MAX, EVIDENCE_BYTES_MAX, Page
 from noria.oracle.observer import replay
 from noria.oracle.record import PROGRAM, RECORD_BYTES_MAX, InvalidRecord, Record, decode_record
-from noria.work.capture import archive
-from noria.work.functions import capture
-from noria.work.preludes.results_text import stripped
 from noria.work.units.ids import blob_id
 from tests.cases import CASES
 from tests.oracle.sources.making import NOW, mutations, observed, with_function, with_paths

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from noria.functions.capture import values
 from noria.oracle import extract
 from noria.oracle.fetching.page import FetchError
 from noria.oracle.observation import error_value, text_value
@@ -15,7 +16,6 @@ from noria.oracle.observer import replay, unit_result
 from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox, SandboxUnavailable
 from noria.oracle.sources.checks import explain_error
 from noria.oracle.terms import FUEL_MAX
-from noria.work.capture import values
 from noria.work.runtimes import installed
 from tests.cases import CASES
 from tests.oracle.sources.making import NOW, TEXT, json_values, mutations, observed, with_function, with_paths

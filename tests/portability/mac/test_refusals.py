@@ -42,7 +42,7 @@ REFUSED = {
     "from noria.node.devnet.creation import NetworkPlan; NetworkPlan(enclaves=True)": "--enclaves",
     "from noria.operate.network.local import LocalOptions; LocalOptions(settings={'native': 1})": "--native",
     "from noria.operate.network.local import LocalOptions; LocalOptions(fleet={'batch': 'a'})": "--batch",
-    "from noria.native.machine import Machine; Machine(None, None)": "a jail for native calls",
+    "from noria.jail.machine import Machine; Machine(None, None)": "a jail for native calls",
 }
 CONTROL = "import os; os.mkdir('brief'); os.rmdir('brief')"
 

@@ -2,9 +2,9 @@ import shutil
 
 import pytest
 
+from noria.functions.capture.large.stored import store
 from noria.primitives.disk import temporary
 from noria.primitives.disk.temporary import process_folder
-from noria.work.capture.large.stored import store
 
 
 @pytest.fixture(autouse=True)

@@ -5,13 +5,13 @@ import json
 from dataclasses import astuple, dataclass, replace
 from types import SimpleNamespace
 
+from noria.account.wallet import Wallet
 from noria.bindings.court import views
 from noria.bindings.court.run_time import run_seconds_max
 from noria.bindings.court.values import Answer
 from noria.bindings.market.calls import open_directed_call
 from noria.bindings.sending import TransactionSender
 from noria.client.disputes.driver import Pursuit
-from noria.client.wallet import Wallet
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.execution.spec.forks import DEFENCES, FORKS_AT_GENESIS
 from noria.execution.spec.parameters import DEVNET

@@ -17,8 +17,8 @@ from noria.market.requester.job_contract import JobContract
 from noria.operate.miner.registry.registration import register_call, unbond_call
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
+from tests.account.providers.light.world import PLAN, SESSION
 from tests.chain.harness import key
-from tests.client.providers.light.world import PLAN, SESSION
 from tests.simulation.kernel.trace import say
 
 if TYPE_CHECKING:

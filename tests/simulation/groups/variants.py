@@ -3,8 +3,8 @@
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
+from noria.account.providers.light import folder
 from noria.chain.validator import duties as validator_duties
-from noria.client.providers.light import folder
 from noria.consensus.rules import chain_rules
 from noria.consensus.votes.absence import MinerAbsence
 from noria.node.services.registry_duty import RegistryDuty

@@ -10,10 +10,10 @@ from collections import deque
 from concurrent.futures import CancelledError
 from types import SimpleNamespace
 
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.connections.destinations import AllowList
-from noria.native.machine import Ended, Run
-from noria.native.outputs import pack_output
+from noria.jail.connections.destinations import AllowList
+from noria.jail.machine import Ended, Run
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
+from noria.jail.protocol.outputs import pack_output
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode

@@ -6,12 +6,12 @@ import math
 from collections import defaultdict
 from contextlib import closing
 
+from noria.account.jobs.recovery import close_orphaned_jobs
 from noria.bindings.market.events import Opened, ToppedUp, decode_event
 from noria.bindings.market.job_on_chain import JobOnChain, read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job_count
 from noria.client.job import setup
-from noria.client.job.recovery import close_orphaned_jobs
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.errors import BudgetSpent, NoMachine
 from noria.market.requester.journal import JobJournal

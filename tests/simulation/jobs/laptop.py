@@ -18,13 +18,13 @@ import warnings
 from collections.abc import Callable
 from dataclasses import replace
 
+from noria.account.wallet import Wallet
 from noria.client.job import setup, thread
 from noria.client.job.programs import RUNTIME
 from noria.client.resume import folder, program, samples
-from noria.client.wallet import Wallet
+from noria.functions.capture.analysis import changes
 from noria.market.protocol import work_protocol
-from noria.native.client.detached import collecting
-from noria.work.capture.analysis import changes
+from noria.native.detached import collecting
 from tests.hosting.chain import OWNER
 from tests.simulation.jobs import functions
 from tests.simulation.jobs.miners import PYTHON

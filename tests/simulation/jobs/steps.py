@@ -10,7 +10,7 @@ from noria.bindings.market.calls import open_directed_call
 from noria.bindings.market.job_search import REORGANISED_BLOCKS
 from noria.bindings.transactions import sign_transaction
 from noria.execution.system_contracts import JOB_MARKET
-from noria.native.calls import PROGRAM
+from noria.jail.protocol.calls import PROGRAM
 from tests.hosting.chain import PRICE, STRANGER
 from tests.simulation.jobs.invariants import check_leaving, own_jobs
 from tests.simulation.jobs.sweep import User

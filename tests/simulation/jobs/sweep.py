@@ -14,11 +14,11 @@ from pathlib import Path
 from noria import Executor, NativeExecutor
 from noria.client.job.guard import GUARD_VARIABLE
 from noria.execution.spec.chain_spec import GenesisAccount
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.market.miner import assignment
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.timeouts import STRAGGLER_SECONDS
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.client.detached.collecting import CollectSummary, collect
+from noria.native.detached.collecting import CollectSummary, collect
 from noria.primitives.errors import Error
 from tests.hosting.chain import PRICE
 from tests.simulation.jobs import calls

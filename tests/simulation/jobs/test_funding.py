@@ -5,15 +5,15 @@ import time
 
 import pytest
 
+from noria.account.wallet import GroupDeclines
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.calls import update_call
 from noria.bindings.sending import TransactionSender
 from noria.client.job import setup
-from noria.client.wallet import GroupDeclines
 from noria.execution.system_contracts import MINER_REGISTRY
+from noria.jail.miner.host import Host
 from noria.market.requester.errors import BudgetSpent
-from noria.native.client.detached import runner
-from noria.native.miner.host import Host
+from noria.native.detached import runner
 from tests.hosting.chain import PRICE
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.shared_stories import ONE_PAID_AND_ONE_LATE, check, errors_of, has_said

@@ -14,8 +14,8 @@ from noria.market.requester.detached_view import NOT_FINAL
 from noria.market.requester.errors import BudgetSpent, JobNotOpened
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.lifecycle.opening import LOST_OPENINGS_MAX
-from noria.native.client import executor
-from noria.native.client.detached import job as detached_job
+from noria.native import executor
+from noria.native.detached import job as detached_job
 from tests.hosting.chain import OWNER, STRANGER
 from tests.simulation.jobs.invariants import locked_wei, own_jobs
 from tests.simulation.jobs.scenario import play

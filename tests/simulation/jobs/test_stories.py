@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from noria.market.requester.errors import BudgetSpent, JobStalled
-from noria.native.client.job.units import NativeUnitTable
+from noria.native.job.units import NativeUnitTable
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.scenario import play
 from tests.simulation.jobs.shared_stories import ONE_PAID_AND_ONE_LATE, check, errors_of, has_said

@@ -9,20 +9,20 @@ from noria.bindings.market.values import Job
 from noria.client.job.thread import JobThread
 from noria.client.resume import run
 from noria.client.resume.record import ResultRecord
+from noria.jail.miner.host import Host
+from noria.jail.miner.runs import CallOrder
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.scheduler import Scheduler
-from noria.native.client.assignment.attempts import Attempt
-from noria.native.client.detached import scheduler as detached_scheduler
-from noria.native.client.detached.book import OrderBook
-from noria.native.client.detached.funding import DetachedFunding
-from noria.native.client.detached.hiring import DetachedOpener
-from noria.native.client.detached.payment import PrepaidPayment
-from noria.native.client.job.placement import NativePlacement
-from noria.native.miner.host import Host
-from noria.native.miner.runs import CallOrder
+from noria.native.assignment.attempts import Attempt
+from noria.native.detached import scheduler as detached_scheduler
+from noria.native.detached.book import OrderBook
+from noria.native.detached.funding import DetachedFunding
+from noria.native.detached.hiring import DetachedOpener
+from noria.native.detached.payment import PrepaidPayment
+from noria.native.job.placement import NativePlacement
 from tests.hosting.chain import STRANGER
 
 

@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import asdict
 
 from noria._core import Header
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.rpc_access import ChainFacts
 from noria.bindings.access import ChainAccessError, Head
 from noria.bindings.execution_access import head_of
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.providers.rpc_access import ChainFacts
 from noria.consensus.parameters import weight_rules
 from noria.execution.system_contracts import CONSENSUS
 from noria.node.services.market_access import NodeAccess

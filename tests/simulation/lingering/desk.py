@@ -5,8 +5,8 @@ from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, closing, nullcontext
 from dataclasses import dataclass, field
 
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.stored_jobs import closing as cancelling
+from noria.account.jobs import closing as cancelling
+from noria.account.providers.rpc_access import RpcAccess
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.market.requester.status import JobView

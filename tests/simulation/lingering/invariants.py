@@ -3,12 +3,12 @@
 from collections import Counter
 from contextlib import closing
 
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.store import job_values, view_of
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import Job, JobState
 from noria.bindings.market.views import read_assignments
 from noria.client.job.guard import GRACE_SECONDS, RETRY_SECONDS
-from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.store import job_values, view_of
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_contract import JobContract

@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 
 from noria import Executor
+from noria.account.jobs.closing import cancel_job
 from noria.bindings.sending import send_transaction
 from noria.client.job import setup
-from noria.client.stored_jobs.closing import cancel_job
 from noria.market.requester.journal import JobJournal
 from noria.primitives.keys import PrivateKey
 from tests.simulation.jobs import calls

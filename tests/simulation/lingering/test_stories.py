@@ -7,12 +7,12 @@ from unittest.mock import patch
 
 import pytest
 
+from noria.account.jobs.store import explain_job, job_values, view_of
+from noria.account.providers.node_errors import NodeUnreachable
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.stored_jobs.store import explain_job, job_values, view_of
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobNotOpened
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import msgspec
 
+from noria.account.jobs import charges, recovery
 from noria.bindings.sending import TransactionSender
-from noria.client.job import guard, recovery, thread
+from noria.client.job import guard, thread
 from noria.client.linger import waiting
 from noria.client.linger.lingering import LingerHandover
-from noria.client.stored_jobs import charges
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.parking import ParkedChannel
 from tests.hosting.chain import STRANGER

@@ -22,9 +22,9 @@ from noria.hosting.services.host.supervisor import Supervisor
 from noria.hosting.services.messages import service_links
 from noria.hosting.services.probe import await_answer
 from noria.hosting.services.protocol import service_protocol
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.jail.mounts.view import View
-from noria.native.machine import MachineSettings
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.machine import MachineSettings
+from noria.jail.mounts.view import View
 from noria.node.services.hosting import assemble_host
 from noria.primitives.concurrency.background import stop_tasks
 from tests.hosting.chain import OWNER, STRANGER

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from noria.native.connections.traffic import TrafficReport
-from noria.native.jail.exchange import LimitReached
-from noria.native.jail.process import JailBroken
+from noria.jail.connections.traffic import TrafficReport
+from noria.jail.exchange import LimitReached
+from noria.jail.process import JailBroken
 from noria.work.units.receipts import Status
 from tests.simulation.kernel.processes import current
 from tests.simulation.kernel.trace import now, say

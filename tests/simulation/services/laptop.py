@@ -14,10 +14,10 @@ from unittest.mock import AsyncMock
 import msgspec
 import typer
 
+from noria.account.providers import network_access
 from noria.cli.shared.keys import KeyOptions
-from noria.client.providers import network_access
 from noria.hosting.client import hosted_app, visiting
-from noria.native.client.dependencies import installed
+from noria.native.dependencies import installed
 from noria.primitives.errors import Error
 from tests.hosting.chain import OWNER
 from tests.simulation.kernel.chain import ChainView

@@ -4,7 +4,7 @@ from collections import Counter
 
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.hub.money import DAY, daily_rent
-from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
 from tests.hosting.chain import OWNER, PRICE

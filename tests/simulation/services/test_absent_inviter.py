@@ -5,9 +5,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.account.providers import network_access
+from noria.account.providers.local_network import Candidate, NoNode
 from noria.cli.app import escrow, status
-from noria.client.providers import network_access
-from noria.client.providers.local_network import Candidate, NoNode
 from tests.simulation.kernel.client import simulate
 from tests.simulation.services.story import begin
 

@@ -5,11 +5,11 @@ from contextlib import suppress
 from dataclasses import replace
 from random import Random
 
+from noria.account.providers.rpc_access import ChainFacts
 from noria.bindings.access import CallReverted, Head, MinerContact, TransactionResult
 from noria.bindings.market.calls import ASSIGNMENTS_MAX, MINERS_MAX
 from noria.bindings.market.values import ChainAssignment, Job, JobState, SettledBatch
 from noria.bindings.typed_data import details_hash, terms_hash
-from noria.client.providers.rpc_access import ChainFacts
 from noria.market.requester.job_contract import OpenedJob
 from noria.primitives.types import NOR, ZERO_ADDRESS
 from tests.market.miner.fake_chain import DOMAIN, ROOT

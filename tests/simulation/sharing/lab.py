@@ -36,8 +36,8 @@ from noria.market.miner.assignment import Assignment
 from noria.market.miner.scheduling.turns import FairShare
 from noria.market.requester.assignment import log_poller, session
 from noria.market.requester.assignment.channel import MinerChannel
-from noria.native.client.job import runner, watchdog
-from noria.native.client.matchmaking import remembered
+from noria.native.job import runner, watchdog
+from noria.native.matchmaking import remembered
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import GIB, now
 from tests.simulation.sharing.chain import BLOCK_SECONDS, Ledger, answering
@@ -152,7 +152,7 @@ def _chain_reads(ledger: Ledger) -> Iterator:
         read_inactive: is_inactive,
     }
     for name, module in list(sys.modules.items()):
-        if name.startswith(("noria.native.client", "noria.market.requester")):
+        if name.startswith(("noria.native", "noria.market.requester")):
             for real, model in models.items():
                 if vars(module).get(real.__name__) is real:
                     yield patch.object(module, real.__name__, model)

@@ -5,6 +5,11 @@ from contextlib import AsyncExitStack, closing
 
 from noria._core import MachineFailure
 from noria.chain.certificates.work_archive import WorkArchive
+from noria.jail.connections.destinations import AllowList
+from noria.jail.machine import Ended, MachineSettings, Run
+from noria.jail.miner.host import Host
+from noria.jail.miner.kept import KeptResults
+from noria.jail.protocol.outputs import pack_output
 from noria.market.miner.context import MinerContext
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
@@ -12,11 +17,6 @@ from noria.market.miner.service import MinerService
 from noria.market.miner.storage.journal import open_journal
 from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import ReceiptSigner, UnitStage
-from noria.native.connections.destinations import AllowList
-from noria.native.machine import Ended, MachineSettings, Run
-from noria.native.miner.host import Host
-from noria.native.miner.kept import KeptResults
-from noria.native.outputs import pack_output
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.work.files.manifest import EMPTY_FOLDER
@@ -82,7 +82,7 @@ class TimedRun(Run):
 
 
 class TimedJails:
-    """Stands for `noria.native.machine.Machine`, which leaves the accounting to the host."""
+    """Stands for `noria.jail.machine.Machine`, which leaves the accounting to the host."""
 
     pythons = ("3.12",)
     allowed = AllowList()

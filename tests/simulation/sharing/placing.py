@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from unittest.mock import patch
 
 from noria.market.requester.budget import JobBudget
-from noria.native.client.assignment.payment import NativePayment
-from noria.native.client.assignment.room import NativeRoom
-from noria.native.client.assignment.state import NativeAssignment
-from noria.native.client.job.funding import NativeFunding
-from noria.native.client.job.placement import NativePlacement
+from noria.native.assignment.payment import NativePayment
+from noria.native.assignment.room import NativeRoom
+from noria.native.assignment.state import NativeAssignment
+from noria.native.job.funding import NativeFunding
+from noria.native.job.placement import NativePlacement
 
 SUMS = {
     NativeAssignment: ("is_busy",),

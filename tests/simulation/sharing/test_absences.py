@@ -7,8 +7,8 @@ import pytest
 
 from noria.market.requester.errors import JobStalled, NoMachine
 from noria.market.requester.lifecycle.warnings import CallRetried
-from noria.native.client import thread
-from noria.native.client.assignment.state import REPEATS_MAX
+from noria.native import thread
+from noria.native.assignment.state import REPEATS_MAX
 from tests.native.fake_miners import CORE_SECOND, now
 from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.chain import answering

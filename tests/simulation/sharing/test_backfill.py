@@ -6,13 +6,13 @@ import pytest
 from msgspec import UNSET, ValidationError, msgpack
 from msgspec.structs import replace
 
+from noria.jail.protocol.shapes import TRANSFER_SECONDS
 from noria.market.messages import Forecast, Start, WaitGroup
 from noria.market.miner import request_handler
 from noria.market.miner.scheduling.backfill import STOP_SECONDS
 from noria.market.miner.scheduling.calls import CallQueue
 from noria.market.miner.scheduling.waits import WaitReason
 from noria.market.miner.unit_scheduler import UnitScheduler
-from noria.native.shapes import TRANSFER_SECONDS
 from tests.native.fake_miners import GIB, now
 from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.figures import overtakers
@@ -173,7 +173,7 @@ async def test_a_call_that_overstays_in_the_gap_gives_way_and_runs_again(monkeyp
 
 @virtual
 async def test_a_call_whose_repeat_a_server_would_see_stays_out_of_the_gap(monkeypatch):
-    monkeypatch.setattr("noria.native.miner.runs.may_be_evicted", lambda call: False)
+    monkeypatch.setattr("noria.jail.miner.runs.may_be_evicted", lambda call: False)
     async with shared_lab(BRISK) as lab:
         _, large = await reserve(lab)
         lab.job("cleo").submit(1, limit=10)

@@ -9,10 +9,10 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from noria.jail.miner import kept
 from noria.market.messages import AskActivity, Grant, OnBehalf, activity_digest, encode_message
 from noria.market.miner import grants
 from noria.market.miner.admission import Declined
-from noria.native.miner import kept
 from noria.network.errors import RequestRefused
 from noria.network.transport import Request
 from noria.primitives.types import NOR

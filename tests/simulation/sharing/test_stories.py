@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from noria.native.client.job import placement
+from noria.native.job import placement
 from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.figures import Figures, delay_seconds
 from tests.simulation.sharing.lab import EXACT, HOUR, QUICK, shared_lab

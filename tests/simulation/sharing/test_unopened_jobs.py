@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.account.jobs.closing import await_end, cancel_job
 from noria.cli import status
-from noria.client.stored_jobs.closing import await_end, cancel_job
 from noria.market.requester import machine_names
 from noria.market.requester.errors import JobClosed, NoMachine
 from noria.market.requester.journal import JobJournal, JournalError

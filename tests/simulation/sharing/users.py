@@ -8,15 +8,15 @@ from unittest.mock import patch
 
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job import thread
+from noria.jail.protocol.calls import Call
 from noria.market.requester.errors import JobError
 from noria.market.requester.units import WorkUnit
-from noria.native.calls import Call
-from noria.native.client import executor
-from noria.native.client.future import NativeFuture
-from noria.native.client.limits import MEMORY_BYTES_PER_CORE, SECONDS
-from noria.native.client.retries.record import AttemptRecord
-from noria.native.client.retries.series import AttemptSeries
-from noria.native.client.thread import NativeJobThread
+from noria.native import executor
+from noria.native.future import NativeFuture
+from noria.native.limits import MEMORY_BYTES_PER_CORE, SECONDS
+from noria.native.retries.record import AttemptRecord
+from noria.native.retries.series import AttemptSeries
+from noria.native.thread import NativeJobThread
 from tests.market.miner.fake_chain import DOMAIN
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import now

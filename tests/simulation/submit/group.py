@@ -11,16 +11,17 @@ from importlib.metadata import version
 from pathlib import Path
 from types import SimpleNamespace
 
+from noria.account.wallet import import_wallet
 from noria.bindings.members import vouch
 from noria.client.job import setup
 from noria.client.job.guard import GUARD_VARIABLE
 from noria.client.job.programs import RUNTIME
-from noria.client.wallet import import_wallet
 from noria.execution.spec.chain_spec import GenesisAccount
+from noria.jail.driver import hosting, terms
+from noria.jail.driver.support import DriverJail
+from noria.jail.machine import Ended, Run
 from noria.market.requester import inside, transport
-from noria.native.driver import client, hosting, terms
-from noria.native.driver.support import DriverJail
-from noria.native.machine import Ended, Run
+from noria.native.driver import client
 from noria.node.services import native
 from noria.node.services.scripts import start_scripts
 from noria.operate.submitted.ending import CollectedScript, collect_script, review_scripts

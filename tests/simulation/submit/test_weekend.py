@@ -5,9 +5,10 @@ from dataclasses import replace
 
 import pytest
 
+from noria.jail.driver import terms
+from noria.jail.driver.supervisor import Driver
 from noria.market.requester.assignment.connection import Connection
-from noria.native.driver import client, purse, terms
-from noria.native.driver.supervisor import Driver
+from noria.native.driver import client, purse
 from noria.primitives.types import NOR
 from tests.simulation.jobs.shared_stories import check
 from tests.simulation.kernel.client import simulate

@@ -27,8 +27,8 @@ from noria import NativeExecutor
 from noria.bindings.market.job_on_chain import JobOnChain, read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job_count
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.machine import Run
+from noria.jail.machine import Run
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.primitives.types import NOR
 from tests.hosting.chain import PRICE
 from tests.simulation.jobs import calls

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from noria.functions.captured import capture, decode_result
 from noria.work.files.manifest import EMPTY_FOLDER, folder_program
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture, decode_result
 from noria.work.pool import channel
 from noria.work.pool.channel import Channel, Frame
 from noria.work.units.ids import blob_id, unit_id

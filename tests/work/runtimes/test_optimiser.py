@@ -3,10 +3,10 @@
 import pytest
 
 from noria._core import Sandbox
+from noria.functions.captured import capture
 from noria.hosting.worker import runtime_module
 from noria.work.files.manifest import Folder
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture
 from tests.client.runtime import python_runtime
 
 pytestmark = pytest.mark.slow

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from noria._core import Outcome, Program, Sandbox
-from noria.work.capture.origins import GuestModules
+from noria.functions.capture.origins import GuestModules
+from noria.functions.captured import capture, decode_result
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture, decode_result
 from noria.work.runtimes import Runtime
 from tests.client.runtime import python_runtime
 from tests.work import library_calls

@@ -7,19 +7,19 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
+from noria.account.providers.local_network import NoNode
 from noria.batch.folder import UnitFolder
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.job.handle import JobHandle
 from noria.client.job.settings import JobOptions
 from noria.client.network_executor import Executor
 from noria.client.program_executor import ProgramExecutor
-from noria.client.providers.local_network import NoNode
 from noria.market.requester.status import preparation_note, transfer_note
 from noria.primitives.errors import BadArgument, InvalidOption
 from noria.primitives.formatting import count_of
 
 if TYPE_CHECKING:
-    from noria.native.client.executor import NativeExecutor
+    from noria.native.executor import NativeExecutor
 
 E = TypeVar("E", Executor, ProgramExecutor, "NativeExecutor")
 

@@ -15,9 +15,9 @@ from noria.batch.reporting import BatchProgress
 from noria.batch.script import CallResult, decode_outcome, result_record
 from noria.client.network_executor import Executor
 from noria.client.network_futures import NetworkFuture
+from noria.functions.capture.scripts import ScriptFunction
 from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 from noria.primitives.addresses import checksum_address
-from noria.work.capture.scripts import ScriptFunction
 from noria.work.guest.container import split
 from noria.work.units.ids import BlobId, UnitId, blob_id, unit_id
 

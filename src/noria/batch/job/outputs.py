@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from noria.account.jobs.store import opened_journal
 from noria.batch.reporting import BatchReporter
 from noria.client.job.handle import JobHandle
-from noria.client.stored_jobs.store import opened_journal
 from noria.market.requester.journal import JournalError
 from noria.market.requester.unit_listing import WHOLE_JOB, UnitListing
 from noria.primitives.text import one_line

@@ -16,9 +16,9 @@ from noria.batch.map import MapCounts, MapRunner, ScriptMap, map_lines
 from noria.client.job.programs import ProgramUnknown
 from noria.client.job.verified import FUEL_LIMIT_LONG
 from noria.client.network_executor import Executor
+from noria.functions.capture.scripts import read_script
+from noria.functions.capture.versions import NATIVE_SCRIPTS, version_warnings
 from noria.market.enclaves.rule import protection_of
-from noria.work.capture.scripts import read_script
-from noria.work.capture.versions import NATIVE_SCRIPTS, version_warnings
 
 
 def map_on_miners(

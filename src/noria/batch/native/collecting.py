@@ -18,7 +18,7 @@ from noria.batch.native.lines import Line
 from noria.batch.native.map import CommandMap
 from noria.batch.native.record import Ending
 from noria.batch.native.running import NativeCommand, command_executor, open_run, unit_folder
-from noria.native.client.limits import NativeCallOptions
+from noria.native.limits import NativeCallOptions
 from noria.primitives.errors import OperationError
 from noria.primitives.times import DAY_SECONDS
 

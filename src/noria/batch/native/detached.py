@@ -20,14 +20,14 @@ from noria.batch.native.lines import Line
 from noria.batch.native.record import NAME, read_value, write_value
 from noria.client.job.settings import JobThreadSettings
 from noria.client.resume.folder import NAME as RESUME
-from noria.native.client.detached.option import BOOK, prepaid_count
-from noria.native.client.executor import NativeExecutor
+from noria.native.detached.option import BOOK, prepaid_count
+from noria.native.executor import NativeExecutor
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument
 
 if TYPE_CHECKING:
     from noria.client.resume.run import ResumeSession
-    from noria.native.client.detached.thread import DetachedThread
+    from noria.native.detached.thread import DetachedThread
 
 FILE: Final = "detached"
 
@@ -139,7 +139,7 @@ def difference(earlier: RunTerms, terms: RunTerms) -> str:
 
 def with_results(output_dir: Path, nonces: Iterable[bytes]) -> set[bytes]:
     """Return those nonces whose results the folder's book has."""
-    from noria.native.client.detached.book import OrderBook
+    from noria.native.detached.book import OrderBook
 
     with closing(OrderBook(_book_path(output_dir))) as book:
         return book.result_nonces().intersection(nonces)
@@ -168,7 +168,7 @@ class DetachedCommandExecutor(NativeExecutor):
     def _detached_thread(
         self, settings: JobThreadSettings, run: ResumeSession | None, seconds: float, connect: tuple[str, ...]
     ) -> DetachedThread:
-        from noria.native.client.detached.thread import DetachedThread
+        from noria.native.detached.thread import DetachedThread
 
         output_dir = self._detachment.output_dir.absolute()
         return DetachedThread(

@@ -16,7 +16,7 @@ from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
 from noria.batch.inputs.reading import HEAD_BYTES
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.batch.unit_io import STDIO
-from noria.native.calls import MEMORY_BYTES_MIN, Call, pack_header
+from noria.jail.protocol.calls import MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import BadArgument, bad_argument
 
 PLACEHOLDER: Final = "{}"

@@ -20,14 +20,14 @@ from noria.batch.reporting import QUIET, REFRESH_SECONDS, BatchReporter
 from noria.batch.units import UnitNotOk
 from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
 from noria.market.requester.errors import NoAgreement
-from noria.native.client.connections.refusals import NOTE_START
-from noria.native.client.executor import NativeExecutor
-from noria.native.client.files.failed_files import KEPT_START, TAIL_START
-from noria.native.client.future import NativeFuture
-from noria.native.client.retries.outcome import RAN_ON
+from noria.native.connections.refusals import NOTE_START
+from noria.native.executor import NativeExecutor
+from noria.native.files.failed_files import KEPT_START, TAIL_START
+from noria.native.future import NativeFuture
+from noria.native.retries.outcome import RAN_ON
 from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
-from noria.work.functions import MalformedResult
+from noria.work.errors import MalformedResult
 from noria.work.units.receipts import Status
 
 IN_FLIGHT_MAX: Final = 4096

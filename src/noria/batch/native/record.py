@@ -21,8 +21,8 @@ import msgspec
 
 from noria.batch.native.lines import Line
 from noria.client.files.inputs.snapshot import steps_of
-from noria.native.client.image.zone import command_zone
-from noria.native.client.retries.record import AttemptRecord
+from noria.native.image.zone import command_zone
+from noria.native.retries.record import AttemptRecord
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
 from noria.primitives.disk.storage_faults import writing

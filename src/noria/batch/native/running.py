@@ -34,17 +34,17 @@ from noria.client.dispatch.options import (
 from noria.client.files.hub.cache import is_model
 from noria.client.files.places import versions_in
 from noria.client.files.turns import DETACHED
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
 from noria.market.requester.inside import current_grant
-from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.client.commands.packages import pinned_versions
-from noria.native.client.conda.lock_files import LockedEnvironment
-from noria.native.client.connections.option import owner_list
-from noria.native.client.dependencies.requirements import PackageResolver
-from noria.native.client.detached.option import detach_seconds
-from noria.native.client.executor import NativeExecutor
-from noria.native.client.job.installations import drop_line, lines_to
-from noria.native.client.limits import NativeCallOptions, limits_of
+from noria.native.commands.packages import pinned_versions
+from noria.native.conda.lock_files import LockedEnvironment
+from noria.native.connections.option import owner_list
+from noria.native.dependencies.requirements import PackageResolver
+from noria.native.detached.option import detach_seconds
+from noria.native.executor import NativeExecutor
+from noria.native.job.installations import drop_line, lines_to
+from noria.native.limits import NativeCallOptions, limits_of
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
 from noria.primitives.system import require_linux
 

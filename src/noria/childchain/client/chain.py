@@ -9,6 +9,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Self
 
+from noria.account.providers.network_access import open_access
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import Wallet, open_wallet
 from noria.bindings.access import TransactionResult
 from noria.childchain.client import claims, completion, deposits, forcing, leaving, withdrawals
 from noria.childchain.client.errors import ChildError, StillWaiting, UnknownChild
@@ -24,12 +27,9 @@ from noria.childchain.client.session import BaseSession, Report
 from noria.childchain.client.status import ChildStatus, read_status
 from noria.childchain.client.tokens import read_tokens
 from noria.childchain.genesis import child_chain_id
-from noria.client.loop_thread import LoopThread
-from noria.client.providers.network_access import open_access
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import Wallet, open_wallet
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.amounts import parse_amount
+from noria.primitives.concurrency.loop_thread import LoopThread
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32, Wei
 

@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 from platformdirs import user_data_path
 
+from noria.account.providers.node_url import parse_url
 from noria.childchain.client.errors import ChildError, InvalidChildName, UnknownChild
-from noria.client.providers.node_url import parse_url
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.text import as_utf8
 

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
+from noria.account.providers.local_network import NODE_VARIABLE
 from noria.childchain.client.errors import OperatorFailed
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report
-from noria.client.providers.local_network import NODE_VARIABLE
 from noria.primitives.keys import PrivateKey
 
 STOP_SECONDS: Final = 60.0

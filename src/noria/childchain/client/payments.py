@@ -14,6 +14,10 @@ from functools import partial
 from typing import Final
 
 from noria._core import Transaction, decode_transaction
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.endpoint_sending import Payment
+from noria.account.providers.node_url import WAIT_SECONDS
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted, ChainAccessError, TransactionRefused, TransactionResult
 from noria.bindings.sending import MAX_FEE_WEI as MAX_FEE_WEI
 from noria.bindings.sending import REPEATS_MAX
@@ -21,10 +25,6 @@ from noria.bindings.transactions import needed_tip, sign_transaction, with_margi
 from noria.childchain.client.errors import ChildError, OperatorFailed
 from noria.childchain.client.names import KnownChild
 from noria.childchain.rules import BASE_FEE_WEI, MAX_WORK
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.endpoint_sending import Payment
-from noria.client.providers.node_url import WAIT_SECONDS
-from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
 from noria.primitives.backoff import Backoff

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.account.providers.payment_checks import keyless_danger
 from noria.childchain.client.errors import UnsafeRecipient
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import BaseSession
-from noria.client.providers.payment_checks import keyless_danger
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 

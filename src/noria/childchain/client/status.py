@@ -6,6 +6,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
+from noria.account.providers.network_access import ADVISORY_SECONDS
 from noria.childchain.client.errors import OperatorFailed
 from noria.childchain.client.history.choice import USUAL_HISTORY, HistoryChoice
 from noria.childchain.client.holdings import Holdings
@@ -23,7 +24,6 @@ from noria.childchain.hub.prices import deposit_room
 from noria.childchain.hub.views import read_total_locked
 from noria.childchain.messages import Message
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.network_access import ADVISORY_SECONDS
 from noria.primitives.types import Address
 
 

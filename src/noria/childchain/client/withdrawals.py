@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria._core import StoreError, Transaction
+from noria.account.providers.node_url import WAIT_SECONDS
+from noria.account.providers.payment_checks import keyless_danger
 from noria.bindings.access import ChainAccessError, EventLog
 from noria.childchain.client.claims import Claim, advance_claim, commit_due
 from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed
@@ -28,8 +30,6 @@ from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import send_call
 from noria.childchain.hub.views import is_kept
 from noria.childchain.replica.store import ReplicaError
-from noria.client.providers.node_url import WAIT_SECONDS
-from noria.client.providers.payment_checks import keyless_danger
 from noria.execution.system_contracts import GATEWAY, is_reserved
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address

@@ -7,8 +7,8 @@ from typing import TextIO
 
 from noria.hosting.hub.views import App, honest_use
 from noria.primitives.amounts import short_amount
+from noria.primitives.text import printable
 from noria.primitives.times import DAY_SECONDS, format_duration, format_time
-from noria.work.results.decode import printable
 
 
 def show_bytes(data: bytes, stream: TextIO) -> None:

@@ -16,7 +16,7 @@ from noria.hosting.services.client.packing import ServiceOptions
 from noria.hosting.services.client.set_aside import describe_oversized
 from noria.hosting.services.home import about_fleeting
 from noria.hosting.services.settings import VISITORS
-from noria.native.calls import CORES_MAX
+from noria.jail.protocol.calls import CORES_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.text import one_line

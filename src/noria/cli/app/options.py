@@ -24,8 +24,8 @@ def valid_name(name: str) -> str:
 
 def _own_names() -> list[str]:
     """Return the wallet's applications for a shell's completion, which has no place for an error."""
-    from noria.client.providers.network_access import open_access
-    from noria.client.wallet import wallet_address
+    from noria.account.providers.network_access import open_access
+    from noria.account.wallet import wallet_address
     from noria.hosting.hub.views import apps_of
 
     async def read() -> list[str]:

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 import typer
 
+from noria.account.wallet import WalletError
 from noria.bindings.lost_branches import is_in_group
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
 from noria.cli.app.native import NO_SPARE, service_fields, service_rows, set_aside_rows
@@ -22,7 +23,6 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, any_access, connected
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.cli.shared.render import TextTableColumn
-from noria.client.wallet import WalletError
 from noria.hosting.client.gateways import address_of
 from noria.hosting.client.lease import UnknownApp, find_app
 from noria.hosting.client.owner import Owner
@@ -51,10 +51,9 @@ from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount, short_amount
 from noria.primitives.errors import BadArgument, Error, OperationError
-from noria.primitives.text import one_line
+from noria.primitives.text import one_line, printable
 from noria.primitives.times import format_untrusted_time
 from noria.primitives.types import Address
-from noria.work.results.decode import printable
 
 app = typer.Typer()
 

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from noria.account.providers.node_url import InvalidUrl
 from noria.childchain.client.progress import print_step
 from noria.cli.child.node_options import (
     DataDirOption,
@@ -26,7 +27,6 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import CliOutput
 from noria.cli.shared.server_options import LogLevelOption
-from noria.client.providers.node_url import InvalidUrl
 from noria.primitives.errors import bad_argument
 
 app = typer.Typer()
@@ -118,8 +118,8 @@ def follow(
 
     A child's money is safe only while somebody follows it with `--challenge`.
     """
+    from noria.account.providers.rpc_access import RpcAccess
     from noria.cli.child.node_output import announcing_server
-    from noria.client.providers.rpc_access import RpcAccess
     from noria.operate.servers import child_roles, child_server
 
     key = asyncio.run(keys.key()) if challenge or keep else None

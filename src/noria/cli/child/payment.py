@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.endpoint_sending import Payment
 from noria.childchain.client.names import KnownChild, find_child
 from noria.childchain.client.payments import reach_operator, send_to_operator
 from noria.childchain.genesis import child_chain_id
 from noria.cli.shared.node_access import connected
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.endpoint_sending import Payment
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
 

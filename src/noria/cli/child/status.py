@@ -9,6 +9,7 @@ from typing import Annotated
 
 import typer
 
+from noria.account.wallet import open_wallet
 from noria.childchain.client.history.old_withdrawals import ALL_OPTION, describe_skipped
 from noria.childchain.client.keepers.consent import describe_keeper, describe_trust
 from noria.childchain.client.listing import LISTED_MAX, name_child, read_children
@@ -24,7 +25,6 @@ from noria.cli.shared.command import command
 from noria.cli.shared.node_access import address_option, connected, warn_of_unprotected_children
 from noria.cli.shared.output import CliOutput, note
 from noria.cli.shared.render import TextTableColumn
-from noria.client.wallet import open_wallet
 from noria.portal.client.debts import read_debts
 from noria.portal.client.tokens import stuck_transfers
 from noria.primitives.addresses import checksum_address

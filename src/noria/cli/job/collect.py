@@ -18,8 +18,8 @@ from noria.cli.shared.output import CliOutput
 from noria.primitives.errors import BadArgument, OperationError
 
 if TYPE_CHECKING:
-    from noria.client.providers.rpc_access import ChainFacts
-    from noria.native.client.detached.collecting import CollectSummary
+    from noria.account.providers.rpc_access import ChainFacts
+    from noria.native.detached.collecting import CollectSummary
 
 app = typer.Typer()
 ForgetOption = Annotated[
@@ -63,7 +63,7 @@ def collect(
     from noria.batch.native.detached import is_of_command
     from noria.cli.job import submitted
     from noria.cli.shared.paid_chain import name_chain
-    from noria.native.client.detached import collecting
+    from noria.native.detached import collecting
 
     def announce(url: str, facts: ChainFacts) -> None:
         asyncio.run(name_chain(node, url, facts))
@@ -87,7 +87,7 @@ def collect(
 
 def _report(found: CollectSummary) -> CliOutput:
     from noria.market.requester.closing_report import refund_lines, shortfalls
-    from noria.native.client.detached.announcer import parting_line
+    from noria.native.detached.announcer import parting_line
     from noria.primitives.amounts import short_amount
 
     view = found.view

@@ -9,6 +9,26 @@ from typing import Annotated, Final
 
 import typer
 
+from noria.account.jobs.chain import (
+    listed_jobs,
+    look_up_on_chain,
+    require_named,
+    settle,
+)
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.closing import cancel_job
+from noria.account.jobs.progress import progress_summary, progress_values, wait_sentences
+from noria.account.jobs.store import (
+    audit_story,
+    explain_job,
+    failure_values,
+    job_values,
+    opened_journal,
+    other_waits,
+    usage_values,
+)
+from noria.account.machines.known import recall_names
+from noria.account.providers.local_network import NoNode
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import chain_values
 from noria.cli.job import submitted
@@ -18,27 +38,7 @@ from noria.cli.shared.columns import fitted
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.cli.shared.output import CliOutput, fitted_note, fitted_warnings, warn
-from noria.client.machines.known import recall_names
-from noria.client.providers.local_network import NoNode
-from noria.client.stored_jobs.chain import (
-    listed_jobs,
-    look_up_on_chain,
-    require_named,
-    settle,
-)
-from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.closing import cancel_job
-from noria.client.stored_jobs.disputes import read_dispute_values
-from noria.client.stored_jobs.progress import progress_summary, progress_values, wait_sentences
-from noria.client.stored_jobs.store import (
-    audit_story,
-    explain_job,
-    failure_values,
-    job_values,
-    opened_journal,
-    other_waits,
-    usage_values,
-)
+from noria.client.disputes.stored import read_dispute_values
 from noria.market.requester.journal import DELETED, DETACHED
 from noria.market.requester.status import Reason
 from noria.operate.submitted.watching import explain_script

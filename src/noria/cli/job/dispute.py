@@ -7,15 +7,15 @@ from typing import Annotated, Any
 
 import typer
 
+from noria.account.jobs.store import node_of, opened_journal, wallet_of
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.cli.shared.output import CliOutput, note
 from noria.client.disputes.consent import obtain_consent
 from noria.client.disputes.driver import Pursuit
 from noria.client.disputes.report import dispute_values
+from noria.client.disputes.stored import first_on_chain, jobs_with_evidence, read_dispute_values
 from noria.client.disputes.values import State
-from noria.client.stored_jobs.disputes import first_on_chain, jobs_with_evidence, read_dispute_values
-from noria.client.stored_jobs.store import node_of, opened_journal, wallet_of
 from noria.primitives.errors import OperationError
 
 app = typer.Typer()

@@ -6,6 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
+from noria.account.jobs.store import detached_words, find_job, is_adopted, job_values, opened_journal
+from noria.account.machines.known import recall_names
 from noria.cli.job.options import JobArgument
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption
@@ -13,15 +15,13 @@ from noria.cli.shared.output import CliOutput, note
 from noria.client.logs.following import follow_entries
 from noria.client.logs.publisher import labelled
 from noria.client.logs.store import LogEntry, read_entries
-from noria.client.machines.known import recall_names
-from noria.client.stored_jobs.receipts import unit_logs, verified_receipt_values
-from noria.client.stored_jobs.store import detached_words, find_job, is_adopted, job_values, opened_journal
+from noria.client.receipts.stored import unit_logs, verified_receipt_values
 from noria.market.requester.journal_rows import StoredReceipt
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 app = typer.Typer()
 UnitOption = Annotated[
@@ -47,7 +47,7 @@ def logs(
     For a submitted script, print its whole output, which the member that runs it has.
     """
     from noria.cli.job import submitted
-    from noria.native.client.reports import without_reports
+    from noria.native.reports import without_reports
     from noria.operate.submitted.records import find_record
 
     if (record := find_record(number)) is not None:

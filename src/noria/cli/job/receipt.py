@@ -19,7 +19,7 @@ from noria.client.receipts.payments import ReceiptPayment, read_payment
 from noria.operate.receipt_rerun import CannotRerun, rerun
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 app = typer.Typer(help="Verify miners' receipts offline.", no_args_is_help=True)
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from noria.account.jobs.store import ELSEWHERE
 from noria.cli.shared.columns import WIDTH, columns_of, fitted
 from noria.cli.shared.render import TextTableColumn, table
-from noria.client.stored_jobs.store import ELSEWHERE
 from noria.market.requester.journal import DELETED, WAITING
 from noria.market.requester.machine_names import machine_of, person_name
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import parse_address
 from noria.primitives.formatting import count_of, memory_size, short_amount
-from noria.primitives.text import one_line
-from noria.work.results.decode import printable
+from noria.primitives.text import one_line, printable
 
 _REFUNDS: Final = {
     "closing": "returns by itself, or through `noria job cancel JOB`",

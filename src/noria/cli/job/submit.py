@@ -85,9 +85,9 @@ async def submit(
     The member gets the current folder and a purse, but not your wallet's key. It can take the purse and
     falsify results, even verified ones. `noria job collect` fetches the files that the script has written.
     """
+    from noria.account.wallet import open_wallet
     from noria.cli.job.submitted import farewell
-    from noria.client.wallet import open_wallet
-    from noria.native.client.commands.slurm_advice import SlurmLinesIgnored
+    from noria.native.commands.slurm_advice import SlurmLinesIgnored
     from noria.operate.submitted.project import read_project
     from noria.operate.submitted.sending import ScriptOptions, Submission
 

@@ -10,17 +10,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from noria.account.jobs.chain import locate
+from noria.account.providers.local_network import NoNode
+from noria.account.wallet import wallet_address
 from noria.batch.native.detached import is_of_command
 from noria.bindings.access import ChainAccessError
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import CliOutput, note, warn
-from noria.client.providers.local_network import NoNode
 from noria.client.resume.folder import NAME as RESUME_NAME
-from noria.client.stored_jobs.chain import locate
-from noria.client.wallet import wallet_address
+from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import JobJournal, StoredJob
-from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted import ending, records, watching
 from noria.operate.submitted.link import link_to
 from noria.operate.submitted.placing import CollectedFiles

@@ -30,7 +30,7 @@ CondaOption = Annotated[
 
 def conda_option(text: str | None, *, has_agents: bool) -> list[str]:
     """Return the names of the channels, or raise `BadArgument`. Agents install with their own py-rattler."""
-    from noria.native.conda.channels import has_rattler
+    from noria.jail.conda.channels import has_rattler
     from noria.node.services.conda_settings import NO_RATTLER, conda_channels
 
     # An unset variable of the shell must not silently leave a saved list in force.

@@ -12,7 +12,7 @@ from noria.node.errors import InvalidSetting
 from noria.primitives.errors import BadArgument
 
 if TYPE_CHECKING:
-    from noria.native.connections.policy import ConnectionPolicy
+    from noria.jail.connections.policy import ConnectionPolicy
 
 WARNING: Final = (
     "--native-connect lets other people's programs send any data to these destinations, under this "

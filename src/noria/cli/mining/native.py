@@ -154,7 +154,7 @@ class NativeOptions:
             given["native_proxy"] = shell_proxy
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
         settings |= scripts
-        from noria.native.machine import JailUnavailable
+        from noria.jail.machine import JailUnavailable
         from noria.operate.miner.machine import offered_gpus, try_jail
         from noria.operate.miner.pythons import check_programs, choose_pythons
 

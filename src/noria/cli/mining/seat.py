@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import typer
 
+from noria.account.providers.endpoint import Endpoint
 from noria.cli.mining.account import UNSETTLED, MinerChoice
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.output import CliOutput, warn
-from noria.client.providers.endpoint import Endpoint
 from noria.operate.miner.seat import SeatExit, join_oracle, leave_oracle
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of

@@ -8,13 +8,13 @@ from typing import Annotated, Any
 
 import typer
 
+from noria.account.providers.node_url import DEFAULT_URL
 from noria.cli.mining.account import MinerChoice, named_folder, no_miner_advice
 from noria.cli.network.output import printer
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import json_text
 from noria.cli.shared.render import prose_fields
-from noria.client.providers.node_url import DEFAULT_URL
 from noria.market.standing import MinerStanding, StandingState
 from noria.operate.miner.agents import fleet_status
 from noria.operate.miner.events import enclave_line

@@ -15,7 +15,7 @@ from noria.cli.run.display import TERMINAL, summary, writer
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.local_prompt import LocalPrompt, Sampling
 from noria.primitives.errors import BadArgument, bad_argument
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, UnitFuture, WorkerPool
 

@@ -10,12 +10,12 @@ from typing import Any, Final
 import msgspec
 
 from noria._core import ModelPlan
+from noria.account.providers.local_network import NoNode
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.views import read_floor_price
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import CliOutput, warn
 from noria.client.estimates.quotes import read_miners
-from noria.client.providers.local_network import NoNode
 from noria.execution.spec.parameters import DEVNET
 from noria.inference.engine.fuel import step_fuel
 from noria.inference.models.importer import Perplexity

@@ -8,8 +8,8 @@ import sys
 from contextlib import suppress
 from functools import partial
 
+from noria.account.wallet import open_wallet
 from noria.cli.shared.node_access import requester_access
-from noria.client.wallet import open_wallet
 from noria.inference.gateway.errors import LOGGER
 from noria.inference.models.builtin import resolve_model
 from noria.inference.models.store import ModelStore

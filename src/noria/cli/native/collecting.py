@@ -14,8 +14,8 @@ from noria.cli.job.running import print_costs
 from noria.cli.native.running import ending_printer, show_command_warnings
 from noria.cli.run.display import TERMINAL
 from noria.cli.shared.output import note
-from noria.native.client.detached.announcer import parting_line
-from noria.native.client.detached.collecting import CollectSummary
+from noria.native.detached.announcer import parting_line
+from noria.native.detached.collecting import CollectSummary
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
 

@@ -30,7 +30,7 @@ def lock(
     A current lock stays: delete it to get newer packages. Whoever has a file and its lock gets the same
     packages, and needs no solver. Set `CONDA_SUBDIR=linux-aarch64` for miners with Arm processors.
     """
-    from noria.native.client.conda import CondaLocks
+    from noria.native.conda import CondaLocks
 
     locks = CondaLocks()
     try:

@@ -26,8 +26,8 @@ from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import comma_separated
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
-from noria.native.client.conda import CondaLocks, source_of
-from noria.native.client.limits import NativeCallOptions, kept_paths
+from noria.native.conda import CondaLocks, source_of
+from noria.native.limits import NativeCallOptions, kept_paths
 from noria.node.logs import configure_logging
 from noria.primitives.errors import BadArgument, InvalidOption
 

@@ -7,9 +7,9 @@ from typing import Annotated, Final
 
 import typer
 
+from noria.account.providers.local_network import HERE, pointed_folder
+from noria.account.providers.saved_network import GroupNetwork, load_network
 from noria.cli.network.output import note
-from noria.client.providers.local_network import HERE, pointed_folder
-from noria.client.providers.saved_network import GroupNetwork, load_network
 from noria.node.devnet.layout import has_network
 from noria.operate.network.group.folder import Member, find_member
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from noria.account.providers import saved_network
 from noria.cli.network.output import note
 from noria.cli.shared.columns import fitted
 from noria.cli.shared.output import CliOutput
-from noria.client.providers import saved_network
 from noria.node.devnet.layout import Network
 from noria.operate.miner.events import court_lines, enclave_line
 

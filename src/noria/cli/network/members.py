@@ -7,6 +7,7 @@ from typing import Annotated, Final
 
 import typer
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.cli.network.folder import AnyDirOption, find_folder, local_folder, used_group
 from noria.cli.network.output import printer
 from noria.cli.shared.command import JsonOption, command
@@ -14,7 +15,6 @@ from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.node_access import address_option, any_access
 from noria.cli.shared.output import CliOutput, warn
 from noria.cli.shared.render import table
-from noria.client.providers.rpc_access import RpcAccess
 from noria.node.devnet.layout import has_network, load_network
 from noria.operate.network.founders import (
     FounderMachine,

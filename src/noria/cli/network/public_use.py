@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 
+from noria.account.providers.public_network import as_locator
+from noria.account.providers.saved_network import GroupNetwork
 from noria.cli.network.output import printer, sentences
 from noria.cli.shared.columns import fitted_text
 from noria.cli.shared.output import CliOutput, json_text, warn
-from noria.client.providers.public_network import as_locator
-from noria.client.providers.saved_network import GroupNetwork
 from noria.network.joining.file_sources import InvalidLocator, Locator
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation

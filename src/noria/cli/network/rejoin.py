@@ -8,14 +8,14 @@ from typing import Annotated
 
 import typer
 
+from noria.account.providers.local_network import PEERS_FILE
+from noria.account.providers.saved_network import load_network
 from noria.cli.network.folder import AnyDirOption, find_folder
 from noria.cli.network.output import printer, sentences
 from noria.cli.network.stopping import DrainOptions, StopGuard
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.output import CliOutput, warn
-from noria.client.providers.local_network import PEERS_FILE
-from noria.client.providers.saved_network import load_network
 from noria.node.devnet.layout import has_network
 from noria.operate.miner.folder import known_folders, sole_folder
 from noria.primitives.errors import BadArgument

@@ -8,10 +8,10 @@ from typing import Annotated, Final
 
 import typer
 
+from noria.account.providers.saved_network import load_network
 from noria.cli.mining.events import print_event
 from noria.cli.shared.command import command
 from noria.cli.shared.node_options import ExternalOption
-from noria.client.providers.saved_network import load_network
 from noria.node.config import NodeConfig
 from noria.node.discovery.own_relay import LIMITS
 from noria.node.errors import InvalidSetting

@@ -15,7 +15,7 @@ from noria.cli.shared.output import CliOutput, interruptible, note, warn
 from noria.cli.shared.render import fields
 from noria.client.wasm.inspection import examine, read_module
 from noria.primitives.errors import BadArgument, OperationError
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 app = typer.Typer(help="Inspect and publish WebAssembly programs.", no_args_is_help=True)
 
@@ -63,8 +63,8 @@ async def publish(
     the program's id, royalty and note; requesters supply the module. Publish again to change the royalty for
     future jobs.
     """
+    from noria.account.wallet import open_wallet
     from noria.bindings.market.calls import METADATA_BYTES_MAX
-    from noria.client.wallet import open_wallet
     from noria.client.wasm.registry import publish_program
 
     with interruptible():

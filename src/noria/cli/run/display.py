@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from noria.batch.unit_io import file_writer
 from noria.batch.units import STATUS_NAMES
 from noria.primitives.errors import OperationError
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 from noria.work.units.receipts import Status
 
 if TYPE_CHECKING:

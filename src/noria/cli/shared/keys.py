@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from noria.account.wallet import open_wallet, wallet_folder
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import note
 from noria.cli.shared.secrets import (
@@ -17,7 +18,6 @@ from noria.cli.shared.secrets import (
     read_password,
     read_secret_file,
 )
-from noria.client.wallet import open_wallet, wallet_folder
 from noria.execution.accounts import Keystore, key_address, parse_private_key
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError

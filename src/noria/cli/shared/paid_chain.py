@@ -6,12 +6,12 @@ import asyncio
 import os
 from contextlib import suppress
 
+from noria.account.providers.local_network import NODE_VARIABLE, find_networks, local_networks
+from noria.account.providers.network_access import ADVISORY_SECONDS
+from noria.account.providers.rpc_access import ChainFacts, RpcAccess
+from noria.account.providers.saved_network import SavedNetworkError, load_network
 from noria.bindings.access import ChainAccessError
 from noria.cli.shared.output import note, warn
-from noria.client.providers.local_network import NODE_VARIABLE, find_networks, local_networks
-from noria.client.providers.network_access import ADVISORY_SECONDS
-from noria.client.providers.rpc_access import ChainFacts, RpcAccess
-from noria.client.providers.saved_network import SavedNetworkError, load_network
 
 
 async def name_chain(node: str | None, url: str, chain: ChainFacts | int, child: str | None = None) -> None:

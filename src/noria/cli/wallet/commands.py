@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
+from noria.account.wallet import new_wallet, open_wallet
 from noria.cli.shared.child_options import HistoryOptions
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, address_option, amount_option
 from noria.cli.shared.output import CliOutput, note
-from noria.client.wallet import new_wallet, open_wallet
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.errors import BadArgument

@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from noria.account.jobs.chain import warn_of_unread
+from noria.account.jobs.search import find_jobs
+from noria.account.jobs.store import detached_words_of, linger_words
+from noria.account.wallet import request_funds
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, refund_seconds
 from noria.bindings.market.values import JobState
@@ -12,10 +16,6 @@ from noria.bindings.views import UndecodableReturnData
 from noria.cli.shared.child_options import HistoryOptions
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import note, warn
-from noria.client.stored_jobs.chain import warn_of_unread
-from noria.client.stored_jobs.store import detached_words_of, linger_words
-from noria.client.wallet import request_funds
-from noria.client.wallet_jobs import find_jobs
 from noria.market.requester.lifecycle.unlocking import lingered_jobs
 from noria.market.requester.status import rough_duration
 from noria.primitives.addresses import checksum_address

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 
+from noria.account.wallet import WALLET_VARIABLE, wallet_address
 from noria.cli.mining.account import miner_node
 from noria.cli.shared.output import note, warn
-from noria.client.wallet import WALLET_VARIABLE, wallet_address
 from noria.operate.miner.folder import chosen_folder
 from noria.operate.miner.local_miner import LocalMiner, NoServer, miner_with
 from noria.primitives.addresses import checksum_address

@@ -13,8 +13,8 @@ from noria.client.dispatch.submissions import Submissions
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.chunks import ChunkFuture
 from noria.client.survey import CodeWatch
+from noria.functions.captured import Arguments
 from noria.market.requester.scheduling.lot import SeatLot
-from noria.work.functions import Arguments
 
 if TYPE_CHECKING:
     from noria.client.resume.tier import ResumeTier

@@ -20,9 +20,9 @@ from noria.client.maps.chunks import ChunkFuture, each_result, equal_ranges
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
 from noria.client.notebook.futures import ShownFuture
+from noria.functions.captured import Arguments
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.system.limits import raise_open_files
-from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
 StartGroup: TypeAlias = Callable[[Group], Any]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import Once, warn
-from noria.work.results.notices import SandboxWarning
 
 SHARED_NAMES_MAX: Final = 10
 """A miner chooses the names, so their number needs a limit."""

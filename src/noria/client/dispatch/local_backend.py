@@ -24,9 +24,9 @@ from noria.client.futures import CallFuture
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.standard_output import Logs
 from noria.client.survey import CodeWatch
+from noria.functions.captured import STANDARD, Arguments, Call
+from noria.functions.preludes.call_setup import CallSetup
 from noria.market.requester.scheduling.lot import SeatLot
-from noria.work.functions import STANDARD, Arguments, Call
-from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import SCIENCE, Runtime, ensure_installed
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 

@@ -27,10 +27,10 @@ from noria.client.maps.chunk_sizes import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNK
 from noria.client.maps.input_meter import InputMeter, are_small
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.survey import CodeWatch
+from noria.functions.captured import STANDARD, Arguments
 from noria.market.requester.lifecycle.warnings import CallRetried
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.voice import warn
-from noria.work.functions import STANDARD, Arguments
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from noria.client.random_streams import RandomStreams
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.survey import CodeWatch
-from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
-from noria.work.preludes.call_setup import CallSetup
+from noria.functions.capture.large.file_writer import VALUES_BYTES_MAX
+from noria.functions.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 

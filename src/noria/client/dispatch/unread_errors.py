@@ -14,8 +14,8 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from noria.client.notebook.futures import ShownFuture
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import Once, warn
-from noria.work.results.notices import SandboxWarning
 
 F = TypeVar("F", bound=Future[Any])
 

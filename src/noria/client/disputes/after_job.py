@@ -6,15 +6,15 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
+from noria.account.providers.network_access import open_requester_access
+from noria.account.wallet import Wallet
 from noria.client.disputes.consent import obtain_consent
 from noria.client.disputes.driver import Pursuit
 from noria.client.disputes.reading import read_disputes
 from noria.client.disputes.report import advice, story
 from noria.client.disputes.values import DisputeError
-from noria.client.loop_thread import LoopThread
-from noria.client.providers.network_access import open_requester_access
-from noria.client.wallet import Wallet
 from noria.market.requester.journal import JobJournal
+from noria.primitives.concurrency.loop_thread import LoopThread
 from noria.primitives.text import mask_unprintable
 
 

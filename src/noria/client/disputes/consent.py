@@ -10,10 +10,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.light.folder import genesis_root_of
+from noria.account.providers.local_network import FILE, NODE_VARIABLE, SPEC_FILE, local_networks
 from noria.client.disputes.report import story
 from noria.client.disputes.values import Dispute
-from noria.client.providers.light.folder import genesis_root_of
-from noria.client.providers.local_network import FILE, NODE_VARIABLE, SPEC_FILE, local_networks
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.primitives.system.keyboard import ask_yes_or_no
 from noria.primitives.voice import show

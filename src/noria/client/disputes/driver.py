@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
+from noria.account.providers.network_access import RequesterAccess
+from noria.account.wallet import Wallet
 from noria.bindings.access import ChainAccessError, Head, InsufficientFunds
 from noria.bindings.court.calls import COURT, ask_call
 from noria.bindings.finality import FinalityWatch
@@ -17,8 +19,6 @@ from noria.client.disputes.reading import read_disputes
 from noria.client.disputes.steps import Send, Wait, next_step
 from noria.client.disputes.values import Dispute, DisputeError, State
 from noria.client.job.setup import Connected, fund
-from noria.client.providers.network_access import RequesterAccess
-from noria.client.wallet import Wallet
 from noria.market.requester.errors import NotFunded
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.primitives.concurrency.background import loop_time

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from noria.account.providers.network_access import RequesterAccess
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.court import views
 from noria.bindings.court.calls import COURT
@@ -30,7 +31,6 @@ from noria.bindings.market.job_on_chain import block_seconds
 from noria.bindings.market.views import read_assignment, read_job, read_program, read_rules
 from noria.client.disputes.coverage import bond_problem, unit_problem
 from noria.client.disputes.values import Dispute, OwnCase, Stakes, State
-from noria.client.providers.network_access import RequesterAccess
 from noria.market.requester.journal import StoredJob
 from noria.market.requester.verification.evidence import UNDECIDED, Evidence
 from noria.primitives.keys import PrivateKey

@@ -21,9 +21,10 @@ from noria.client.errors import OutOfFuel, UnitFailed
 from noria.client.estimates.mismatch import CHUNK, CLOSED, OVERFLOW, ROUNDING, TYPE
 from noria.client.estimates.value_difference import first_mismatch
 from noria.client.files.errors import NeedsOwnUnit
+from noria.functions.preludes.call_setup import NO_SETUP, CallSetup
+from noria.functions.results.decode import RemoteError
 from noria.primitives.system import is_linux
-from noria.work.preludes.call_setup import NO_SETUP, CallSetup
-from noria.work.results.decode import RemoteError, printable
+from noria.primitives.text import printable
 from noria.work.workers import MachineFailure
 
 if TYPE_CHECKING:

@@ -7,12 +7,12 @@ import statistics
 from dataclasses import dataclass
 from typing import Final
 
+from noria.account.providers.network_access import RequesterAccess
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
 from noria.client.job.setup import Connected
-from noria.client.providers.network_access import RequesterAccess
 from noria.market.messages import Ask, MalformedWorkMessage, Quote
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from noria.client.estimates.array_difference import array_findings
 from noria.client.estimates.mismatch import CLOSED, ROUNDING, TOLERANCES, TYPE, Mismatch, unequal
-from noria.work.capture.pickled import Pickled
+from noria.functions.capture.pickled import Pickled
 
 PLAIN: Final = (type(None), bool, int, str, bytes, bytearray, range, slice, type(...))
 

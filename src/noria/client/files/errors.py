@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from noria.functions.captured import CannotTravel
+from noria.functions.results.doubts import CastsDoubt
 from noria.primitives.errors import Error
-from noria.work.functions import CannotTravel
-from noria.work.results.doubts import CastsDoubt
 
 
 class FileChanged(Error, RuntimeError):

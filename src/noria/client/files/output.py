@@ -24,9 +24,9 @@ from noria.client.files.stamps import Stamp
 from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.voice import warn
+from noria.work.errors import MalformedResult
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.files.source import version_digest
-from noria.work.functions import MalformedResult
 from noria.work.units.ids import blob_id
 
 T = TypeVar("T")

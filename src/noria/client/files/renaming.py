@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.errors import FileNotSent
+from noria.functions.results.decoder import strings_through
 from noria.primitives.voice import warn
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES
-from noria.work.results.decoder import strings_through
 
 RENAMED: Final = ".noria"
 """The top-level folder of a call for the paths that cannot keep their names."""

@@ -10,9 +10,9 @@ from typing import Any, Final, TypeAlias
 
 from noria.client.calls import PreparedFunction
 from noria.client.graph.values import IMMUTABLE, copied, has_only_attributes
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.recipes import guest_function, sent_from
-from noria.work.functions import Arguments
+from noria.functions.capture.recipes import guest_function, sent_from
+from noria.functions.captured import Arguments
+from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.encoder import MAX_DEPTH, SCALARS
 from noria.work.guest.kinds import UnencodableValue
 

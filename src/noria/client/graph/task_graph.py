@@ -21,8 +21,8 @@ from noria.client.graph.arguments import OpenArguments, Prepare
 from noria.client.graph.dependant import DependantFuture
 from noria.client.graph.values import copied
 from noria.client.maps.call_counter import CallCounter
+from noria.functions.captured import Arguments
 from noria.primitives.voice import LOGGER
-from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
 Start: TypeAlias = Callable[[PreparedFunction, Arguments], F]

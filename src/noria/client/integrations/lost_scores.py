@@ -12,9 +12,9 @@ from numbers import Real
 from typing import Any, Final
 
 from noria.client.integrations.sklearn_tasks import Task, is_evaluation
+from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_warnings
 from noria.primitives.errors import Error
-from noria.work.capture.versions import NATIVE_CALLS, VersionPair, version_warnings
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 CAUSE_LENGTH_MAX: Final = 500
 """A miner writes the cause. This is room for scikit-learn's list of a parameter's valid values."""

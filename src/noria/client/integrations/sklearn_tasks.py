@@ -7,10 +7,10 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+from noria.functions.capture.analysis.libraries import sklearn_defaults
+from noria.functions.capture.origins import SCIENCE_RUNTIME, science_packages
+from noria.functions.capture.versions import version_pair
 from noria.primitives.errors import Error
-from noria.work.capture.analysis.libraries import sklearn_defaults
-from noria.work.capture.origins import SCIENCE_RUNTIME, science_packages
-from noria.work.capture.versions import version_pair
 
 Task: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]
 """A function with its positional and named arguments, as `joblib.delayed` returns them."""

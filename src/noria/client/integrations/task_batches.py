@@ -22,11 +22,11 @@ from noria.client.maps.chunks import CALL_SOME, Arguments, ChunkFuture
 from noria.client.network_executor import Executor
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.execution.spec.parameters import DEVNET
+from noria.functions.capture.recipes import sent_from
+from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.errors import Error
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.recipes import sent_from
-from noria.work.capture.versions import NATIVE_CALLS, VersionPair, version_notes
+from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.kinds import UnencodableValue
 
 TASK_PATHS: Final = {

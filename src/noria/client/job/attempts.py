@@ -12,14 +12,14 @@ from noria.client.job.corrections import Corrector, Origin
 from noria.client.job.shared_parts import edited, with_shared
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.returned_objects import second_input
+from noria.functions.preludes.bytecode import packed
+from noria.functions.preludes.file_setup import FileSetup, file_helpers, with_file_setup
+from noria.functions.preludes.results_text import results_text
 from noria.market.requester.confidential.sealed_units import open_result
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
-from noria.work.preludes.bytecode import packed
-from noria.work.preludes.file_setup import FileSetup, file_helpers, with_file_setup
-from noria.work.preludes.results_text import results_text
 
 if TYPE_CHECKING:
     from noria.client.job.verified import VerifiedJob

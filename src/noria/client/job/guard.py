@@ -21,13 +21,13 @@ from typing import Final, TypeAlias
 import msgspec
 
 import noria
+from noria.account.providers.local_network import NoNode
+from noria.account.providers.network_access import RequesterAccess, open_requester_access
+from noria.account.providers.saved_network import SavedNetworkError, node_for
+from noria.account.wallet import Wallet
 from noria.bindings.access import ChainAccessError
 from noria.bindings.finality import FinalityWatch
 from noria.bindings.sending import TransactionSender
-from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import RequesterAccess, open_requester_access
-from noria.client.providers.saved_network import SavedNetworkError, node_for
-from noria.client.wallet import Wallet
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import LIVE_STATES, JobJournal, JournalError, StoredJob

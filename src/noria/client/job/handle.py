@@ -15,8 +15,8 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.voice import show
 
 if TYPE_CHECKING:
+    from noria.account.providers.rpc_access import ChainFacts
     from noria.client.job.thread import JobThread
-    from noria.client.providers.rpc_access import ChainFacts
 
 
 class JobHandle:

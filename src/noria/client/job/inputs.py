@@ -18,13 +18,14 @@ from noria.client.maps.chunks import Arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
+from noria.functions.capture.archive import join
+from noria.functions.capture.buffers import BUFFER_MIN
+from noria.functions.capture.large.cuts import cut_head, cut_part
+from noria.functions.captured import STANDARD, Call
+from noria.functions.preludes.patch_code import warn_if_unpatched
 from noria.market.requester.confidential.sealed_units import Prefix
 from noria.market.requester.units import Part, make_part
-from noria.work.capture.archive import ArchiveTooLarge, join
-from noria.work.capture.buffers import BUFFER_MIN
-from noria.work.capture.large.cuts import cut_head, cut_part
-from noria.work.functions import STANDARD, Call
-from noria.work.preludes.patch_code import warn_if_unpatched
+from noria.work.errors import ArchiveTooLarge
 from noria.work.runtimes import SCIENCE
 from noria.work.workers import ProgramSource
 
@@ -181,7 +182,7 @@ class JobInputs:
 
 def _with_cause(error: ProgramUnknown, function: str, libraries: frozenset[str]) -> str:
     """Say why a call needs the scientific runtime, and how it can do without."""
-    from noria.work.capture.packages import suits_plain_python
+    from noria.functions.capture.packages import suits_plain_python
 
     if not (names := sorted(libraries)):
         return f"{function} gets an object of a scientific package, such as a NumPy array, so {error}"

@@ -9,9 +9,9 @@ from noria.market.requester.lifecycle.tickets import DrawRules
 from noria.market.requester.lifecycle.unlocking import CLOSE_BLOCKS_MAX
 
 if TYPE_CHECKING:
+    from noria.account.providers.rpc_access import ChainFacts
     from noria.client.job.settings import JobThreadSettings
     from noria.client.job.setup import Connected
-    from noria.client.providers.rpc_access import ChainFacts
     from noria.market.requester.job_config import JobConfig
     from noria.market.requester.scheduling.seating import Choice
 

@@ -10,13 +10,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypedDict
 
+from noria.account.machines.choosing import InvalidMachines, listed_miners
+from noria.account.wallet import Wallet
 from noria.bindings.market.calls import MINERS_MAX
 from noria.client.dispatch.workers import running_limit
 from noria.client.job.programs import RUNTIME, GivenProgram
 from noria.client.logs.publisher import check_logs
 from noria.client.logs.standard_output import Logs
-from noria.client.machines.choosing import InvalidMachines, listed_miners
-from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy

@@ -10,16 +10,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from noria.bindings.access import ChainAccess, ChainAccessError, TrailingAccess
-from noria.bindings.lost_branches import is_in_group
-from noria.bindings.market.views import has_wages, read_floor_price, read_miner_count, read_program
-from noria.bindings.members import is_member
-from noria.bindings.sending import TransactionSender, balance_for
-from noria.bindings.typed_data import Domain
-from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
-from noria.client.providers.network_access import RequesterAccess, open_requester_access
-from noria.client.providers.rpc_access import ChainFacts
-from noria.client.wallet import (
+from noria.account.providers.network_access import RequesterAccess, open_requester_access
+from noria.account.providers.rpc_access import ChainFacts
+from noria.account.wallet import (
     FAUCET_WEI,
     FaucetsDecline,
     GroupDeclines,
@@ -29,6 +22,13 @@ from noria.client.wallet import (
     WalletError,
     faucet,
 )
+from noria.bindings.access import ChainAccess, ChainAccessError, TrailingAccess
+from noria.bindings.lost_branches import is_in_group
+from noria.bindings.market.views import has_wages, read_floor_price, read_miner_count, read_program
+from noria.bindings.members import is_member
+from noria.bindings.sending import TransactionSender, balance_for
+from noria.bindings.typed_data import Domain
+from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
 from noria.execution.spec.chain_spec import DEV_CHAIN_ID
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.messages import CONFIDENTIAL_DETAILS
@@ -58,8 +58,8 @@ from noria.work.units.sealing import JobKey
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
+    from noria.account.providers.light.access import LightAccess
     from noria.client.job.settings import JobThreadSettings
-    from noria.client.providers.light.access import LightAccess
 
 TERMS_SECONDS: Final = 15.0
 """A light client reads the market's terms at one block for this long, which covers a job's preparation."""
@@ -126,7 +126,7 @@ class Connected:
 
         def new_sender() -> Sender:
             if isinstance(self.access, TrailingAccess):
-                from noria.client.providers.light.sender import LightSender
+                from noria.account.providers.light.sender import LightSender
 
                 return LightSender(self.access, wallet.key)
             return TransactionSender(self.access, wallet.key)
@@ -137,7 +137,7 @@ class Connected:
         """Refuse a job that would miss its draw. Before the fork ``wages``, wait out the end of an epoch."""
         is_forked = await self.has_wages()
         if isinstance(self.access, TrailingAccess):
-            from noria.client.providers.light.sender import require_timely_draw
+            from noria.account.providers.light.sender import require_timely_draw
 
             require_timely_draw(self.access, has_wages=is_forked)
         if is_forked:

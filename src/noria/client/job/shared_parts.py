@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
+from noria.functions.capture.buffers import BUFFER_MIN
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX
 from noria.market.requester.units import BLOB_FROM_BYTES, Part, make_part
-from noria.work.capture.buffers import BUFFER_MIN
 from noria.work.units.ids import BlobId, blob_id
 
 RECENT_BYTES_MAX: Final = 128 << 20

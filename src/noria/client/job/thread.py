@@ -18,6 +18,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
+from noria.account.jobs.recovery import close_orphaned_jobs
+from noria.account.machines.directory import MachineDirectory
+from noria.account.machines.known import learn_names
+from noria.account.providers.network_access import watch_finality
+from noria.account.wallet import open_wallet
 from noria.bindings.access import ChainAccessError, TrailingAccess
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.job_on_chain import refund_seconds
@@ -27,7 +32,6 @@ from noria.client.job.guard import guarded
 from noria.client.job.loop import JobLoop
 from noria.client.job.miner_choice import with_choice
 from noria.client.job.receipt_updates import finish_updates
-from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.job.runtime_download import obtain_runtime, obtain_science
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import (
@@ -49,11 +53,7 @@ from noria.client.job.unit_queue import UnitQueue
 from noria.client.linger.option import seconds_on
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
-from noria.client.machines.directory import MachineDirectory
-from noria.client.machines.known import learn_names
 from noria.client.network_futures import AnyNetworkFuture
-from noria.client.providers.network_access import watch_finality
-from noria.client.wallet import open_wallet
 from noria.market.enclaves.rule import protection_of
 from noria.market.enclaves.verifier import EnclaveVerifier
 from noria.market.requester.assignment.channel import MinerChannel

@@ -8,7 +8,7 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.lines import MISSING, LineSplitter, after_gap, decode_start
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 from noria.work.units.logs import GAP, LOG_BYTES_MAX, LogBuffer, marked
 
 if TYPE_CHECKING:

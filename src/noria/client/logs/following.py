@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
+from noria.account.jobs.store import FINAL_STATES
 from noria.client.logs.lines import MISSING
 from noria.client.logs.store import LogEntry, read_entries
-from noria.client.stored_jobs.store import FINAL_STATES
 from noria.market.requester.journal import JobJournal
 
 POLL_SECONDS: Final = 0.2

@@ -15,8 +15,8 @@ from types import FunctionType
 from typing import Any, Final
 
 from noria.client.survey import is_own, uses, variables_of
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import warn
-from noria.work.results.notices import SandboxWarning
 
 LEVELS: Final = {
     "trace": 5,

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 LINE_BYTES_MAX: Final = 64 << 10
 """An unfinished line is broken when it grows beyond this."""

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from noria.client.errors import TooMuchPrinted, UnitFailed
 from noria.client.maps.chunks import LongCallFailed
+from noria.primitives.text import printable
 from noria.primitives.voice import warn
 from noria.work.carried.print_guest import BYTES_MAX
-from noria.work.results.decode import printable
 
 if TYPE_CHECKING:
     from noria.client.files.renaming import Renaming
-    from noria.work.results.prints import Prints
+    from noria.work.reports import Prints
 
 Logs: TypeAlias = bool | Literal["stdout"] | None
 """The values of the option ``logs``."""

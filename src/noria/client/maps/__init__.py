@@ -13,9 +13,9 @@ splits a chunk whose calls cannot run together, and shares out the rest of one t
 the same function, and `call_counter.py` counts them for the progress bar.
 
 An automatic chunk must not change any outcome: each call keeps its own result, exception and traceback, and
-`noria.work.preludes.groups` keeps calls from changing each other's values. A map copies its function once,
-and encodes its items late. `reading.py`, `contents.py` and `item_state.py` warn where that could change a
-result. `item_search.py` finds the code and strings that `item_state.py` watches, and `starting_globals.py`
+`noria.functions.preludes.groups` keeps calls from changing each other's values. A map copies its function
+once, and encodes its items late. `reading.py`, `contents.py` and `item_state.py` warn where that could change
+a result. `item_search.py` finds the code and strings that `item_state.py` watches, and `starting_globals.py`
 answers for the variables that this search has missed.
 
 The caller's thread starts the first units. Later ones start in the thread that completes an earlier unit, or

@@ -7,7 +7,7 @@ from functools import partial
 from types import CodeType
 from typing import Any
 
-from noria.work.capture.origins import attribute_of
+from noria.functions.capture.origins import attribute_of
 
 
 def kind_of(function: Callable[..., Any]) -> Hashable:

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, TypeVar
 
 from noria.client.errors import OutOfFuel, TooMuchPrinted, UnitFailed
 from noria.client.files.errors import NeedsOwnUnit
+from noria.functions.capture.large.refusals import is_too_much
+from noria.functions.capture.recipes import sent_from
+from noria.functions.capture.state.callers import in_this_context
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.errors import Error
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.large.refusals import is_too_much
-from noria.work.capture.recipes import sent_from
-from noria.work.capture.state.callers import in_this_context
+from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.kinds import UnencodableValue
 
 if TYPE_CHECKING:

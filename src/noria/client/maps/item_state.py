@@ -11,14 +11,14 @@ from typing import Any, Final, NamedTuple
 from noria.client.maps.item_search import CODE, code_in, definition_of, is_users_code, strings_in
 from noria.client.maps.starting_globals import StartingGlobals
 from noria.client.survey import is_own_module, uses
+from noria.functions.capture.state.computed_names import NamedGlobals
+from noria.functions.captured import Call, CapturedFunction
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.hashes import blake3
 from noria.primitives.voice import Once, warn
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.state.computed_names import NamedGlobals
-from noria.work.functions import Call, CapturedFunction
+from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.encoder import encode
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.results.notices import SandboxWarning
 
 CHECKED_MAX: Final = 256
 """So many hashes of units are remembered, to skip the check of another unit with the same state."""

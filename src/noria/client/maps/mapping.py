@@ -14,7 +14,7 @@ from typing import Any, Generic, Protocol, SupportsIndex, TypeAlias, TypeVar
 
 from noria.client.dispatch.unread_errors import UnreadError
 from noria.client.maps.chunks import ChunkFuture
-from noria.work.capture.state.callers import in_this_context
+from noria.functions.capture.state.callers import in_this_context
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from noria.client.maps.contents import digest_of_data
 from noria.client.survey import survey
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import warn
-from noria.work.results.notices import SandboxWarning
 
 PLAIN_ITERABLES: Final = (list, tuple, range, dict, set, str, bytes)
 """Iterating over these, or over a plain NumPy array, runs no code of the user."""

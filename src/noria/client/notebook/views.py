@@ -9,7 +9,7 @@ from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.primitives.formatting import count_of, short_amount
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 if TYPE_CHECKING:
     from noria.client.dispatch.submissions import Submissions

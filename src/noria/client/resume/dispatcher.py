@@ -18,9 +18,9 @@ from noria.client.resume.maps import ResumedMap
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.run import ResumeSession
 from noria.client.resume.tables import KeyedCall
+from noria.functions.captured import Arguments
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.hashes import blake3
-from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
 

@@ -20,10 +20,10 @@ from noria.client.resume.reuse import ReusedResult
 from noria.client.resume.run import ResumeSession
 from noria.client.resume.tables import KeyedCall, ResumeTables
 from noria.client.resume.tier import ResumeTier
+from noria.functions.captured import Arguments
 from noria.primitives.hashes import blake3
 from noria.primitives.voice import warn
 from noria.work.files.source import FolderSource
-from noria.work.functions import Arguments
 
 
 class ResumedFunction:

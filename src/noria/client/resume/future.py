@@ -15,8 +15,8 @@ from noria.client.resume.stored import StoredResult
 from noria.client.resume.tier import ResumeTier
 from noria.market.call_usage import usage_in
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.text import printable
 from noria.primitives.types import Wei
-from noria.work.results.decode import printable
 from noria.work.units.logs import marked
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 from noria.client.files.inputs.arguments import renamed
 from noria.client.files.inputs.names import is_plain
 from noria.client.files.renaming import RENAMED, Renaming
+from noria.functions.captured import Arguments
 from noria.work.files.manifest import Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
-from noria.work.functions import Arguments
 
 
 def numbered_arguments(arguments: Arguments, files: FolderSource | None, renaming: Renaming) -> Arguments:

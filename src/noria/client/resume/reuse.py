@@ -22,10 +22,10 @@ from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.work.errors import MalformedResult
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import ChunkUnavailable
-from noria.work.functions import MalformedResult
-from noria.work.results.prints import Prints
+from noria.work.reports import Prints
 
 OPEN_BYTES_MAX: Final = 64 << 20
 """The size of the decoded chunks whose other calls may still come."""

@@ -19,12 +19,13 @@ from noria.client.resume.record import ResultRecord
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.client.returned_objects import Conclusion
+from noria.functions.capture.pickled import SentCode
+from noria.functions.captured import Call
+from noria.functions.preludes import streams
+from noria.functions.results.positions import widens_positions
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Wei
-from noria.work.capture.pickled import SentCode
-from noria.work.functions import Call, MalformedResult
-from noria.work.preludes import streams
-from noria.work.results.positions import widens_positions
+from noria.work.errors import MalformedResult
 from noria.work.runtimes import SCIENCE
 from noria.work.units.ids import blob_id
 from noria.work.workers import Outcome, UnitFuture, UnitRecord

@@ -30,7 +30,7 @@ class SetOrder(NamedTuple):
 class SymbolTable(msgspec.Struct, frozen=True):
     """The names behind a unit's labels, and what else is needed to decode its result without its input.
 
-    `names` maps each label to ``module:qualname``. `noria.work.functions.Call` explains the other fields.
+    `names` maps each label to ``module:qualname``. `noria.functions.captured.Call` explains the other fields.
     """
 
     names: dict[str, str]
@@ -40,7 +40,7 @@ class SymbolTable(msgspec.Struct, frozen=True):
     passes_positions: bool = False
     """Whether the code may return array indices, as ``argsort`` does. They have 32 bits in the sandbox."""
     widens_positions: bool = False
-    """Whether decoding gives such indices their native 64 bits. See `noria.work.results.positions`."""
+    """Whether decoding gives such indices their native 64 bits. See `noria.functions.results.positions`."""
     may_draw: bool = True
     """Whether the calls may draw random numbers."""
     sets: tuple[SetOrder, ...] = ()

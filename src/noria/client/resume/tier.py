@@ -2,7 +2,7 @@
 
 The *sandbox* runs a call in WebAssembly, with the same result on every machine. The *jail* runs it natively,
 in an isolated process. Only a native call can be paid in advance, or save a *checkpoint* from which its next
-attempt continues. `sandbox.py` implements the first tier, and `noria.native.client.resume` the second.
+attempt continues. `sandbox.py` implements the first tier, and `noria.native.resume` the second.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from noria.client.files.report import FileReport
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.work.results.prints import Prints
+from noria.work.reports import Prints
 
 Encode: TypeAlias = Callable[[Sequence[object], str], Any]
 """Encodes a call with these values for a runtime, without effect on the executor's own units."""

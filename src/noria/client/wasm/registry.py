@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from noria.account.providers.network_access import RequesterAccess
+from noria.account.wallet import Wallet
 from noria.bindings.logs import logs_are_hints, scan
 from noria.bindings.market.calls import publish_call, set_royalty_call
 from noria.bindings.market.events import PUBLISHED_TOPIC, Published, decode_event
 from noria.bindings.market.views import read_program
 from noria.bindings.sending import send_transaction
-from noria.client.providers.network_access import RequesterAccess
-from noria.client.wallet import Wallet
 from noria.execution.system_contracts import PROGRAM_REGISTRY
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount

@@ -21,7 +21,7 @@ from noria.cluster.messages import (
 )
 from noria.cluster.run_unit import run_unit
 from noria.primitives.types import Hash32
-from noria.work.faults import NodeFault
+from noria.work.errors import NodeFault
 from noria.work.folders import cache_folder
 from noria.work.pool.prompts import PromptReuse
 from noria.work.units.ids import PROGRAM_TAG, ProgramId, blob_id

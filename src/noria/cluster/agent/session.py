@@ -30,7 +30,7 @@ from noria.cluster.messages import (
 )
 from noria.primitives.concurrency.background import race
 from noria.primitives.text import mask_unprintable
-from noria.work.faults import NodeFault
+from noria.work.errors import NodeFault
 from noria.work.files.source import ChunkUnavailable
 from noria.work.workers import ProgramMissing
 

@@ -16,7 +16,7 @@ import msgspec
 from noria.cluster.jobqueue.options import RefusedOption, request_of
 from noria.cluster.jobqueue.systems import SYSTEMS
 from noria.cluster.tickets import CORES_MAX
-from noria.native.connections.destinations import AllowList, InvalidDestination
+from noria.jail.connections.destinations import AllowList, InvalidDestination
 from noria.primitives.errors import BadArgument
 from noria.primitives.hashes import blake3
 from noria.primitives.internet.http_proxy import InvalidProxy, parse_proxy

@@ -43,7 +43,7 @@ from noria.cluster.miner.places import FleetMember, WorkLease
 from noria.cluster.miner.work import AttemptFailed, AttemptInterrupted, MemberFaulty
 from noria.cluster.tickets import TicketRefused, TicketStore, TicketsUnavailable, TicketUsed
 from noria.cluster.versions import objection_to
-from noria.native.restarts import INTERRUPTED
+from noria.jail.restarts import INTERRUPTED
 from noria.primitives.text import mask_unprintable
 
 NOTE_CHARACTERS_MAX: Final = 150

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from noria.cluster.messages import PIECE_BYTES, SANDBOX, BadReport, Offer
-from noria.native.connections.destinations import AllowList, Destination
+from noria.jail.connections.destinations import AllowList, Destination
 from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 from noria.work.files.source import FolderSource

@@ -18,8 +18,8 @@ import structlog
 from noria._core import MachineFailure
 from noria.cluster.messages import PIECE_BYTES, BadReport
 from noria.cluster.native.messages import WHEEL_BYTES_MAX, ArchiveAnswer, WheelAnswer, WheelQuery
-from noria.native.conda.locks import CondaArchive
-from noria.native.packages import PACKAGES_MAX, NoWheel
+from noria.jail.conda.locks import CondaArchive
+from noria.jail.packages import PACKAGES_MAX, NoWheel
 
 WAIT_SECONDS: Final = 5.0
 _URL: Final = re.compile(r"\w+://\S*")
@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 
 class WheelSource(Protocol):
-    """Where a miner gets wheels. `noria.native.packages.Packages` asks the index."""
+    """Where a miner gets wheels. `noria.jail.packages.Packages` asks the index."""
 
     def download(self, line: str, platform: Sequence[str], stop: threading.Event) -> BinaryIO:
         """Open the wheel of a requirement, for the machine that pip's options `platform` describe."""

@@ -12,10 +12,10 @@ from noria.cluster.agent.store import private_folder
 from noria.cluster.messages import Offer
 from noria.cluster.native.offers import with_native
 from noria.cluster.native.runner import NativeRunner
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.gpus.discovery import find_gpus
-from noria.native.jail.watch import reserve_without_chain
-from noria.native.machine import MachineSettings
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.gpus.discovery import find_gpus
+from noria.jail.machine import MachineSettings
+from noria.jail.watch import reserve_without_chain
 from noria.primitives.machine.priority import job_niceness
 
 

@@ -20,13 +20,13 @@ from noria.cluster.native.roster import MachineRoster
 from noria.cluster.native.work import CallWork, FleetRun
 from noria.cluster.origins import ResultProvenance
 from noria.cluster.tickets import TicketsUnavailable
-from noria.native.calls import FOLDER_BYTES_MAX, OUTPUT_BYTES_MAX, Call
-from noria.native.conda import archives
-from noria.native.conda.locks import channels_of
-from noria.native.connections.destinations import AllowList
-from noria.native.machine import Machine
-from noria.native.miner.places import MachineCluster, MachineProfile, not_allowed, unfit_reason
-from noria.native.packages import Packages
+from noria.jail.conda import archives
+from noria.jail.conda.locks import channels_of
+from noria.jail.connections.destinations import AllowList
+from noria.jail.machine import Machine
+from noria.jail.miner.places import MachineCluster, MachineProfile, not_allowed, unfit_reason
+from noria.jail.packages import Packages
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, OUTPUT_BYTES_MAX, Call
 from noria.work.files.source import FolderSource
 from noria.work.units.logs import OnLog
 

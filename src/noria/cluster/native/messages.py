@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from noria.native.calls import OUTPUT_BYTES_MAX, Call
+from noria.jail.protocol.calls import OUTPUT_BYTES_MAX, Call
 from noria.work.units.logs import LOG_BYTES_MAX
 from noria.work.units.receipts import Status
 

@@ -14,14 +14,14 @@ from noria.cluster.destinations import connect_features
 from noria.cluster.messages import Offer
 from noria.cluster.miner.work import ResourceNeed
 from noria.cluster.native.messages import NATIVE
-from noria.native.calls import Call
-from noria.native.conda.channels import has_rattler, own_subdir
-from noria.native.conda.locks import NEED_PREFIX, NOARCH, SUBDIRS, CondaArchive, meets_need
-from noria.native.connections.destinations import ENTRIES_MAX, AllowList, parse_destinations
-from noria.native.jail.mounts.view import View
-from noria.native.machine import MachineSettings
-from noria.native.miner.places import MachineProfile
-from noria.native.shapes import spare_seconds
+from noria.jail.conda.channels import has_rattler, own_subdir
+from noria.jail.conda.locks import NEED_PREFIX, NOARCH, SUBDIRS, CondaArchive, meets_need
+from noria.jail.connections.destinations import ENTRIES_MAX, AllowList, parse_destinations
+from noria.jail.machine import MachineSettings
+from noria.jail.miner.places import MachineProfile
+from noria.jail.mounts.view import View
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.shapes import spare_seconds
 
 FEATURES_MAX: Final = 16_384 - ENTRIES_MAX
 """What an offer holds beside the longest list of destinations."""

@@ -10,11 +10,11 @@ import msgspec
 
 from noria.cluster.messages import BadReport
 from noria.cluster.native.messages import INLINE_BYTES_MAX, AgentCallOutcome
-from noria.native.calls import Call
-from noria.native.machine import Ended
-from noria.native.outputs import is_salvage, split_result, spooled
+from noria.jail.machine import Ended
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.outputs import is_salvage, split_result, spooled
+from noria.work.errors import MalformedResult
 from noria.work.files.source import ChunkUnavailable
-from noria.work.results.decode import MalformedResult
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
 

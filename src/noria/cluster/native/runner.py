@@ -15,8 +15,8 @@ from noria.cluster.agent.task import AgentTask
 from noria.cluster.native.messages import PAYLOAD, AgentCallOrder
 from noria.cluster.native.outcomes import pack
 from noria.cluster.native.supplier import MinerSupplier
-from noria.native.machine import Ended, Machine, MachineSettings, Run
-from noria.native.packages import Packages
+from noria.jail.machine import Ended, Machine, MachineSettings, Run
+from noria.jail.packages import Packages
 from noria.work.files.source import ChunkUnavailable
 from noria.work.units.receipts import Status
 
@@ -43,12 +43,12 @@ class NativeRunner:
     Attributes
     ----------
     allowed, connection_problem
-        Those of its `noria.native.machine.Machine`, which checks each order against the list again.
+        Those of its `noria.jail.machine.Machine`, which checks each order against the list again.
 
     Raises
     ------
     JailUnavailable, ValueError
-        As `noria.native.machine.Machine` does.
+        As `noria.jail.machine.Machine` does.
     """
 
     def __init__(self, settings: MachineSettings, package_bytes: int) -> None:

@@ -16,14 +16,14 @@ from packaging.tags import platform_tags
 from noria._core import MachineFailure
 from noria.cluster.agent.task import AgentTask
 from noria.cluster.native.messages import ARCHIVE_QUERY, QUERY, WHEEL, ArchiveAnswer, WheelAnswer, WheelQuery
-from noria.native.interpreter import Interpreter
-from noria.native.packages import POLL_SECONDS, NoWheel
+from noria.jail.interpreter import Interpreter
+from noria.jail.packages import POLL_SECONDS, NoWheel
 
 
 class MinerSupplier:
     """Fetches an agent's wheels and conda archives from its miner. The jails' threads call it.
 
-    It implements `noria.native.packages.WheelSupplier` and `noria.native.conda.supplier.ArchiveSupplier`.
+    It implements `noria.jail.packages.WheelSupplier` and `noria.jail.conda.supplier.ArchiveSupplier`.
 
     Attributes
     ----------

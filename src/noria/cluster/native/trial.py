@@ -15,7 +15,7 @@ from noria.cluster.miner.service import Fleet
 from noria.cluster.native.downloads import PackageDownloads
 from noria.cluster.native.offers import need_of
 from noria.cluster.native.work import CallWork, FleetRun
-from noria.native.trial import PACKAGE, trial_bootstrap, trial_call, trial_wheel
+from noria.jail.trial import PACKAGE, trial_bootstrap, trial_call, trial_wheel
 
 RESULT_BYTES_MAX: Final = 1 << 20
 

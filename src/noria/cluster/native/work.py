@@ -33,12 +33,12 @@ from noria.cluster.native.messages import (
 )
 from noria.cluster.native.outcomes import unpack
 from noria.cluster.native.runner import follow
-from noria.native.calls import Call
-from noria.native.connections.repeats import with_repeat
-from noria.native.jail.process import JailInterrupted
-from noria.native.machine import Ended, Machine
-from noria.native.miner.places import QueuedRun
-from noria.work.faults import NodeFault
+from noria.jail.connections.repeats import with_repeat
+from noria.jail.machine import Ended, Machine
+from noria.jail.miner.places import QueuedRun
+from noria.jail.process import JailInterrupted
+from noria.jail.protocol.calls import Call
+from noria.work.errors import NodeFault
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.logs import OnLog
 

@@ -8,9 +8,8 @@ from os import PathLike
 from pathlib import Path
 from typing import TypeAlias
 
-from noria.client.loop_thread import LoopThread
-from noria.client.providers.network_access import finality_problem, open_access
-from noria.client.wallet import Wallet, open_wallet
+from noria.account.providers.network_access import finality_problem, open_access
+from noria.account.wallet import Wallet, open_wallet
 from noria.datasets.arguments import canonical
 from noria.datasets.client.answers import (
     DataAnswer,
@@ -29,6 +28,7 @@ from noria.datasets.tabulation.results import NoisyTable
 from noria.datasets.trials.doubts import doubts_before_asking
 from noria.datasets.wording import PYTHON
 from noria.primitives.amounts import parse_amount
+from noria.primitives.concurrency.loop_thread import LoopThread
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import FUEL_MAX
 from noria.primitives.voice import show

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.datasets.client.buyer import Buyer, Outcome, explain_silence
 from noria.datasets.client.purchases import Purchase, Purchases
 from noria.datasets.errors import DataError

@@ -12,10 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from noria.account.providers.local_network import NoNode
+from noria.account.providers.network_access import (
+    USUAL_STALL_SECONDS,
+    finality_problem,
+    open_requester_access,
+)
 from noria.bindings.access import ChainAccessError
-from noria.client.loop_thread import LoopThread
-from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import USUAL_STALL_SECONDS, finality_problem, open_requester_access
 from noria.datasets.client.inquiry import DataSet, ScriptInquiry
 from noria.datasets.client.table_inquiry import TableInquiry
 from noria.datasets.errors import DataError, NoDataMarket
@@ -24,6 +27,7 @@ from noria.datasets.running import read_folder
 from noria.datasets.tabulation.results import NoisyTable
 from noria.datasets.trials.doubts import doubts_after_trying, version_doubts
 from noria.datasets.trials.runs import TrialRunner
+from noria.primitives.concurrency.loop_thread import LoopThread
 from noria.primitives.text import printable_json
 
 CHAIN_SECONDS: Final = 10.0

@@ -12,7 +12,7 @@ from noria.datasets.disclosure.evidence import DisclosureEvidence
 from noria.datasets.disclosure.question import read_question
 from noria.datasets.errors import DataError
 from noria.datasets.person import DeclaredPerson
-from noria.work.results.decode import printable
+from noria.primitives.text import printable
 
 REASONS_MAX: Final = 5
 

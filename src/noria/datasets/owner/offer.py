@@ -10,9 +10,9 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
+from noria.account.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.bindings.access import CallReverted, ChainAccess
 from noria.bindings.sending import TransactionReverted, TransactionSender
-from noria.client.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.datasets.hub.calls import close_call, publish_call, set_price_call
 from noria.datasets.hub.views import Published, read_set
 from noria.datasets.listing import Listing

@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
+from noria.account.wallet import Wallet
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.market.views import read_floor_price
-from noria.client.wallet import Wallet
 from noria.datasets.owner.database import Permit
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.datasets.owner.rules import Rules

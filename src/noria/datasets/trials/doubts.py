@@ -10,9 +10,9 @@ from noria.datasets.scripts import reads_clock
 from noria.datasets.trials.readings import describe_rewriting, find_doubts
 from noria.datasets.trials.runs import TrialRunner
 from noria.datasets.trials.spellings import ArgumentSpelling
+from noria.functions.capture.analysis.warnings import SEED_OPTIONS, SEEDERS, Risk, callee, name_of
+from noria.functions.capture.versions import compare_sources, version_warnings
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture.analysis.warnings import SEED_OPTIONS, SEEDERS, Risk, callee, name_of
-from noria.work.capture.versions import compare_sources, version_warnings
 
 
 def read_lists(texts: Iterable[str]) -> dict[str, list[ArgumentSpelling]]:

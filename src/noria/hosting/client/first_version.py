@@ -9,9 +9,9 @@ from typing import Final
 
 import msgspec
 
+from noria.account.providers.network_access import RequesterAccess
 from noria.bindings.access import HistoryAccess, TrailingAccess
 from noria.bindings.access_json import decode_bytes
-from noria.client.providers.network_access import RequesterAccess
 from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.hosting.client.lease import BLOCK_SECONDS_MAX, Lease, LeaseError
 from noria.hosting.client.owner import PAUSE_SECONDS, Owner

@@ -10,10 +10,10 @@ from socket import gethostname
 from typing import Final
 from urllib.parse import urlsplit
 
+from noria.account.providers.network_access import ADVISORY_SECONDS, RequesterAccess
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import SavedNetworkError, load_network
 from noria.bindings.access import ChainAccessError, TrailingAccess
-from noria.client.providers.network_access import ADVISORY_SECONDS, RequesterAccess
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import SavedNetworkError, load_network
 from noria.primitives.system.interfaces import interface_addresses
 
 _PUBLIC: Final = re.compile(r"https://\{name\}\.[a-z0-9.-]{1,253}")

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
+from noria.account.providers.network_access import RequesterAccess
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.job_on_chain import block_seconds
-from noria.client.providers.network_access import RequesterAccess
 from noria.hosting.client.backup_files import new_backup_path, save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key

@@ -13,6 +13,7 @@ import msgspec
 
 from noria.client.files.inputs.hashing import refuse_keys
 from noria.client.files.inputs.trees import LINK_LEAVES, TOO_MANY_FILES, scan
+from noria.functions.captured import CannotTravel
 from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup
@@ -26,7 +27,6 @@ from noria.hosting.version import CHUNK_BYTES, VERSION_BYTES_MAX, CannotHost, Se
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
 from noria.work.files.manifest import FILES_MAX, Entry, Folder, InvalidFolder
-from noria.work.functions import CannotTravel
 from noria.work.units.ids import BlobId, blob_id
 
 SCRIPTS: Final = ("wsgi.py", "app.py", "main.py", "application.py", "server.py", "asgi.py")

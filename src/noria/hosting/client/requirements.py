@@ -18,11 +18,11 @@ from typing import Final
 from packaging.requirements import Requirement
 from packaging.version import InvalidVersion, Version
 
+from noria.functions.capture.packages import package_files
 from noria.hosting.adapter.stand_ins import STUBS
 from noria.hosting.client.declared import declared
 from noria.hosting.client.older import mended
 from noria.hosting.version import CannotHost
-from noria.work.capture.packages import package_files
 from noria.work.distributions import COMPILED, applies, declared_by, normalised, parse_all, required
 
 LIBRARY: Final = ("dbm", "socketserver", "wsgiref")

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Literal
 
+from noria.account.machines.known import recall_names
 from noria.bindings.access import ChainAccess
-from noria.client.machines.known import recall_names
 from noria.hosting.client.owner import Owner
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links

@@ -8,8 +8,8 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from noria.hosting.version import SETTINGS_BYTES_MAX, InvalidVersion, Read, read_file
-from noria.native.calls import CORES_MAX, MEMORY_BYTES_MIN, Argument, Requirement
-from noria.native.connections.destinations import ENTRIES_MAX, check_canonical
+from noria.jail.connections.destinations import ENTRIES_MAX, check_canonical
+from noria.jail.protocol.calls import CORES_MAX, MEMORY_BYTES_MIN, Argument, Requirement
 from noria.work.files.manifest import Folder
 
 SERVICE: Final = "noria/service.json"

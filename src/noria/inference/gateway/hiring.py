@@ -7,12 +7,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
 from noria._core import ModelPlan
+from noria.account.jobs.recovery import close_orphaned_jobs
+from noria.account.wallet import Wallet
 from noria.bindings.access import ChainAccess
 from noria.client.job.guard import guarded
-from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.job.settings import addresses_of
 from noria.client.job.setup import Connected, claim_rules, fund
-from noria.client.wallet import Wallet
 from noria.inference.engine.fuel import step_fuel
 from noria.inference.models.errors import DownloadFailed
 from noria.inference.models.store import InstalledModel, ModelStore

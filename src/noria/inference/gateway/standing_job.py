@@ -7,8 +7,8 @@ from collections.abc import Callable, Set
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Final
 
+from noria.account.wallet import WalletError
 from noria.bindings.access import ChainAccessError
-from noria.client.wallet import WalletError
 from noria.inference.engine.formats import GUIDED_MAGIC
 from noria.inference.streaming.job import StreamingJob
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners

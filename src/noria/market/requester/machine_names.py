@@ -1,8 +1,8 @@
 """What a person reads for a miner's address, a node's peer id and a member's account.
 
 Messages arise deep inside a job, where nothing may be awaited. So the process keeps one table of names, which
-`noria.client.machines` fills. A machine declares its own name, so the table serves only to be read by people:
-no call is ever placed by it.
+`noria.account.machines` fills. A machine declares its own name, so the table serves only to be read by
+people: no call is ever placed by it.
 """
 
 from __future__ import annotations

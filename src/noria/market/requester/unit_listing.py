@@ -21,10 +21,10 @@ from noria.market.requester.journal import JobJournal, JournalError, journal_fai
 from noria.market.requester.journal_rows import first_series
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import open_database, run_script, transaction
+from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
-from noria.work.results.decode import MalformedResult, split_report
-from noria.work.results.prints import split_prints
+from noria.work.reports import split_prints, split_report
 from noria.work.units.receipts import RECEIPT_BYTES, Receipt, ReceiptError, decode_receipt
 
 WHOLE_JOB: Final = b""

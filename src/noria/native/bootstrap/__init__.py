@@ -2,7 +2,7 @@
 
 A miner knows nothing about pickles or the user's modules. Each call therefore brings a zip file with the
 bytecode of this package, the *bootstrap*, and a newer client needs no newer miner.
-`noria.native.client.bootstrap` packs it, and `docs/internals/images.md` gives the format of what follows it.
+`noria.native.packed_bootstrap` packs it, and `docs/internals/images.md` gives the format of what follows it.
 
 Terms:
 

@@ -1,11 +1,15 @@
-"""Conda environments that calls bring: the client solves them, and a machine installs each lock once.
+"""The option ``conda``: what a user has written becomes a lock, once.
 
-A *lock* names each package by its channel, file and hash (`locks.py`), and the machine's owner names the
-channels' servers (`channels.py`). `environments.py` follows a call's lock. The node downloads the *archives*
-as plain bytes (`archives.py`), and with them the wheels of a ``pip:`` section (`wheels.py`). A *set-up jail*
-without network (`setup_jail.py`) unpacks and links them, and runs their scripts, the environment's pip and
-the activation (`linker.py`). Calls then get the *prefix* read-only.
+A *recipe* leaves versions open, and a *lock* names each file with its hash. Only the client solves, so all
+miners install the same files.
 
-No archive is unpacked outside that jail, no two environments share a file, and an environment enters the
-packages' cache whole or not at all.
+`recipes` reads a file or a list of packages, and `pip_section` what a file asks of pip. `solving` turns such
+a recipe into a lock with py-rattler (`solve_tool`), and `pip_solving` adds the wheels with uv. Each solver
+has a process of its own (`solver_process`). `lock_files` stores a lock, and `option` joins these steps.
+
+A lock names no server, and lasts until its recipe changes. No package's code runs on the client.
 """
+
+from noria.native.conda.option import CondaChoice, CondaLocks, CondaOption, lock_of, source_of
+
+__all__ = ["CondaChoice", "CondaLocks", "CondaOption", "lock_of", "source_of"]

@@ -9,19 +9,19 @@ import time
 from contextlib import closing, suppress
 from typing import Final
 
+from noria.account.jobs.search import find_jobs
+from noria.account.machines.known import NAMES_VARIABLE, import_names
+from noria.account.providers.local_network import NoNode
+from noria.account.providers.network_access import open_requester_access
+from noria.account.wallet import PASSWORD_VARIABLE, WALLET_VARIABLE, import_wallet, wallet_folder
 from noria.bindings.access import AccountAccess, ChainAccessError, InsufficientFunds
 from noria.bindings.sending import HEAD_SECONDS, TransactionSender
-from noria.client.machines.known import NAMES_VARIABLE, import_names
-from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import open_requester_access
-from noria.client.wallet import PASSWORD_VARIABLE, WALLET_VARIABLE, import_wallet, wallet_folder
-from noria.client.wallet_jobs import find_jobs
+from noria.jail.driver.terms import KEY_VARIABLE
 from noria.market.messages import Grant
 from noria.market.requester.inside import current_grant
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import DETACHED, LIVE_STATES, JobJournal
 from noria.market.requester.lifecycle.ending import end_job
-from noria.native.driver.terms import KEY_VARIABLE
 from noria.primitives.errors import Error
 from noria.primitives.keys import InvalidKey, PrivateKey
 from noria.primitives.times import format_duration

@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.native.driver import terms
+from noria.jail.driver import terms
 from noria.primitives.errors import Error
 
 POLL_SECONDS: Final = 0.25

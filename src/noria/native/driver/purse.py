@@ -13,6 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
+from noria.account.jobs.search import AccountJobs, find_jobs
+from noria.account.wallet import TRANSFER_GAS
 from noria.bindings.access import AccountAccess, ChainAccess, InsufficientFunds, TransactionRefused
 from noria.bindings.market.job_on_chain import read_same_job
 from noria.bindings.market.job_search import search_job
@@ -28,14 +30,12 @@ from noria.bindings.sending import (
     confirmation_wait_seconds,
 )
 from noria.bindings.transactions import sign_transaction
-from noria.client.wallet import TRANSFER_GAS
-from noria.client.wallet_jobs import AccountJobs, find_jobs
+from noria.jail.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord, driver_name
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract
 from noria.market.requester.lifecycle.ending import end_job
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.client.limits import SECONDS as CALL_SECONDS
 from noria.native.driver.account import driver_key, make_grant
-from noria.native.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord, driver_name
+from noria.native.limits import SECONDS as CALL_SECONDS
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey

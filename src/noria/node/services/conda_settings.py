@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.native.conda.channels import INSTALL_EXTRA, InvalidChannels, parse_channels
+from noria.jail.conda.channels import INSTALL_EXTRA, InvalidChannels, parse_channels
 from noria.node.errors import InvalidSetting
 
 NO_RATTLER: Final = f"--native-conda needs py-rattler, which is not installed: {INSTALL_EXTRA}"

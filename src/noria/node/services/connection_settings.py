@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from noria.native.connections.destinations import InvalidDestination
-from noria.native.connections.policy import ConnectionPolicy
+from noria.jail.connections.destinations import InvalidDestination
+from noria.jail.connections.policy import ConnectionPolicy
 from noria.node.errors import InvalidSetting
 from noria.primitives.internet.http_proxy import InvalidProxy
 

@@ -16,18 +16,18 @@ import structlog
 from noria.bindings.members import is_member
 from noria.hosting.services.host.consent import ServiceMachine
 from noria.hosting.services.probe import await_answer
+from noria.jail.conda.channels import has_rattler
+from noria.jail.gpus.discovery import find_gpus
+from noria.jail.machine import JailUnavailable, Machine, MachineSettings
+from noria.jail.miner.host import Host
+from noria.jail.miner.kept import KeptResults
+from noria.jail.miner.places import MachineCluster
+from noria.jail.packages import Packages
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX
 from noria.market.messages import GPU_CORES
 from noria.market.miner.grants import Grants
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
-from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.conda.channels import has_rattler
-from noria.native.gpus.discovery import find_gpus
-from noria.native.machine import JailUnavailable, Machine, MachineSettings
-from noria.native.miner.host import Host
-from noria.native.miner.kept import KeptResults
-from noria.native.miner.places import MachineCluster
-from noria.native.packages import Packages
 from noria.node.services.conda_settings import NO_RATTLER, conda_channels
 from noria.node.services.connection_settings import connection_policy
 from noria.node.services.scripts import start_scripts

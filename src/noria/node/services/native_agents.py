@@ -15,9 +15,9 @@ from noria.cluster.native.machine import FleetMachine
 from noria.cluster.native.offers import features_of, with_native
 from noria.cluster.native.roster import MachineRoster
 from noria.cluster.origins import ResultProvenance
-from noria.native.machine import JailUnavailable, Machine, MachineSettings
-from noria.native.packages import Packages
-from noria.native.python_versions import is_request, versions_in
+from noria.jail.machine import JailUnavailable, Machine, MachineSettings
+from noria.jail.packages import Packages
+from noria.jail.python_versions import is_request, versions_in
 from noria.primitives.concurrency.background import BackgroundTasks
 
 if TYPE_CHECKING:

@@ -6,12 +6,12 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from noria.native.driver.hosting import Drivers, HostTerms
-from noria.native.driver.members import MemberFinder, write_network
-from noria.native.driver.support import DriverNetwork
-from noria.native.driver.terms import HOST_FOLDER
-from noria.native.machine import Machine
-from noria.native.miner.host import Host
+from noria.jail.driver.hosting import Drivers, HostTerms
+from noria.jail.driver.members import MemberFinder, write_network
+from noria.jail.driver.support import DriverNetwork
+from noria.jail.driver.terms import HOST_FOLDER
+from noria.jail.machine import Machine
+from noria.jail.miner.host import Host
 from noria.network.member_names import MEMBERS_ENTRY
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from noria.client.providers.local_network import HERE, pointed_folder
+from noria.account.providers.local_network import HERE, pointed_folder
 from noria.cluster.tickets import TicketRecord, TicketStore
 from noria.node.config import NodeConfig
 from noria.node.devnet.layout import NetworkError, has_network, load_network

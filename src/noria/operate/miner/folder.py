@@ -14,7 +14,7 @@ from typing import Final, Self, TextIO
 import msgspec
 from platformdirs import user_data_path
 
-from noria.client.providers.local_network import miner_folder
+from noria.account.providers.local_network import miner_folder
 from noria.execution.accounts import Keystore
 from noria.node.storage.bls_keystore import read_keystore, read_password_file, write_keystore
 from noria.operate.miner.log import RotatingLog

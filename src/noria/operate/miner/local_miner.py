@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
+from noria.account.providers.local_network import SPEC_FILE, NoNode, find_nodes, local_networks
+from noria.account.providers.rpc_access import STALE_SLOTS, RpcAccess
+from noria.account.providers.saved_network import SavedNetworkError, load_network
 from noria.bindings.access import ChainAccessError
-from noria.client.providers.local_network import SPEC_FILE, NoNode, find_nodes, local_networks
-from noria.client.providers.rpc_access import STALE_SLOTS, RpcAccess
-from noria.client.providers.saved_network import SavedNetworkError, load_network
 from noria.consensus.slots import IDLE_PAUSE_SLOTS
 from noria.execution.accounts import Keystore
 from noria.execution.spec.chain_spec import ChainSpec, SpecError

@@ -13,7 +13,7 @@ from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.system import require_linux
 
 if TYPE_CHECKING:
-    from noria.native.connections.policy import ConnectionPolicy
+    from noria.jail.connections.policy import ConnectionPolicy
 
 
 def check_enclave_machine(cores: int, *, is_local: bool) -> None:
@@ -27,7 +27,7 @@ def check_enclave_machine(cores: int, *, is_local: bool) -> None:
 
 def offered_gpus(settings: Mapping[str, Any]) -> list[str]:
     """Describe the GPUs that the settings offer, or raise `BadArgument`."""
-    from noria.native.gpus.discovery import find_gpus
+    from noria.jail.gpus.discovery import find_gpus
 
     with bad_argument(ValueError):
         return list(map(str, find_gpus(settings.get("native_gpus"))))
@@ -39,7 +39,7 @@ def try_jail(settings: Mapping[str, Any], keys: Path, policy: ConnectionPolicy) 
     Returns the machine's `connection_problem`. It is only a warning, because other work still runs.
     """
     require_linux("--native")
-    from noria.native.machine import Machine, MachineSettings
+    from noria.jail.machine import Machine, MachineSettings
 
     paths = tuple(map(Path, settings.get("native_paths") or ()))
     with tempfile.TemporaryDirectory(prefix="noria-") as folder, bad_argument(ValueError):

@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from noria.client.providers import saved_network
-from noria.client.providers.light.folder import read_peers
-from noria.client.providers.local_network import HERE, PEERS_FILE, SPEC_FILE, pointed_folder
-from noria.client.providers.public_network import as_locator, fetch_file, locator_of, public_values
-from noria.client.providers.saved_network import PublicNetwork
+from noria.account.providers import saved_network
+from noria.account.providers.light.folder import read_peers
+from noria.account.providers.local_network import HERE, PEERS_FILE, SPEC_FILE, pointed_folder
+from noria.account.providers.public_network import as_locator, fetch_file, locator_of, public_values
+from noria.account.providers.saved_network import PublicNetwork
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.market.sponsorship import Sponsor

@@ -8,11 +8,11 @@ from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from typing import Final
 
+from noria.account.funding.sponsors import seek_admission
+from noria.account.providers.local_network import miner_pointer_file
+from noria.account.providers.saved_network import SavedNetworkError
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import is_member
-from noria.client.funding.sponsors import seek_admission
-from noria.client.providers.local_network import miner_pointer_file
-from noria.client.providers.saved_network import SavedNetworkError
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging

@@ -7,6 +7,8 @@ import time
 from dataclasses import asdict
 from typing import Final
 
+from noria.account.funding.sponsors import PaymentUnconfirmed
+from noria.account.wallet import FaucetsDecline, GroupDeclines, NoFaucet, request_funds
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
 from noria.bindings.attestation_registry import read_unbonded_terms
 from noria.bindings.market.calls import update_call
@@ -14,8 +16,6 @@ from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import has_wages, read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_inactive
 from noria.bindings.sending import TransactionOverdue, TransactionReverted, balance_for, send_transaction
-from noria.client.funding.sponsors import PaymentUnconfirmed
-from noria.client.wallet import FaucetsDecline, GroupDeclines, NoFaucet, request_funds
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.forks import ENCLAVES
 from noria.execution.system_contracts import MINER_REGISTRY

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from noria.account.machines.asking import ask_activity
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import MinerContact
-from noria.client.machines.asking import ask_activity
-from noria.client.providers.rpc_access import RpcAccess
 from noria.market.messages import (
     OWNER_WORDS_MAX,
     AskActivity,

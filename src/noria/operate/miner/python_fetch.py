@@ -18,8 +18,8 @@ from typing import IO, Final
 
 from platformdirs import user_data_path
 
-from noria.native.jail.mounts.view import Python
-from noria.native.packages import FREE_BYTES_MIN
+from noria.jail.mounts.view import Python
+from noria.jail.packages import FREE_BYTES_MIN
 from noria.operate.reports import Progress, Report
 from noria.primitives.disk.file_lock import wait_for_lock
 from noria.primitives.errors import OperationError

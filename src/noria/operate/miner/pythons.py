@@ -16,10 +16,10 @@ from typing import Final
 
 from platformdirs import user_config_path, user_data_path, user_state_path
 
-from noria.native.jail.mounts.view import Python, View
-from noria.native.jail.process import Jail, JailUnavailable
-from noria.native.python_versions import ALL, INSTALLED, VERSION, is_request, versions_in
-from noria.native.trial import trial_call
+from noria.jail.mounts.view import Python, View
+from noria.jail.process import Jail, JailUnavailable
+from noria.jail.python_versions import ALL, INSTALLED, VERSION, is_request, versions_in
+from noria.jail.trial import trial_call
 from noria.operate.miner.python_fetch import PythonFetcher, PythonNotFetched, links_folder
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument, bad_argument

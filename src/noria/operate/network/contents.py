@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.hosting.hub.views import open_apps
 from noria.light.genesis import genesis_root_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
 

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import NoFaucet, faucet, open_wallet, wallet_address
 from noria.bindings import members
 from noria.bindings.access import ChainAccess
 from noria.bindings.member_search import MemberList, find_members
 from noria.bindings.retirement import RetirementEffect, read_effect, votes_needed
 from noria.bindings.sending import TransactionSender
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import NoFaucet, faucet, open_wallet, wallet_address
 from noria.execution.spec.forks import NATIVE, REPAIRS
 from noria.node.devnet.layout import Network
 from noria.node.group.issued import Issued, IssuedInvitations

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from noria.client.providers.local_network import pointed_folder, pointer_file
-from noria.client.wallet import (
+from noria.account.providers.local_network import pointed_folder, pointer_file
+from noria.account.wallet import (
     FAUCET_WEI,
     WalletError,
     expected_address,
@@ -151,7 +151,7 @@ def split_network(network: Network, groups: Sequence[Sequence[str]]) -> list[lis
 
 def close_lingering_jobs(network: Network) -> None:
     """Close the wallet's lingering jobs while their miners can still be paid. Their guards then end."""
-    from noria.client.linger.closing import close_lingering_at
+    from noria.account.jobs.lingering import close_lingering_at
     from noria.market.requester.lifecycle.unlocking import lingered_jobs
 
     with suppress(WalletError):
@@ -161,7 +161,7 @@ def close_lingering_jobs(network: Network) -> None:
 
 def delete_network(network: Network) -> None:
     """Delete a stopped network's folder, and mark its jobs in this user's journal."""
-    from noria.client.stored_jobs.store import mark_deleted
+    from noria.account.jobs.store import mark_deleted
 
     mark_deleted(network.spec)
     shutil.rmtree(network.folder)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Any, Final
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, NodeEntry, load_network
 from noria.node.devnet.processes import running

@@ -7,12 +7,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from noria.bindings.access import ChainAccessError
-from noria.client.estimates.quotes import ASKED_MAX, read_offers
-from noria.client.job.setup import GAS_WEI
-from noria.client.providers.light.access import LightAccess
-from noria.client.providers.network_access import finality_problem
-from noria.client.providers.public_network import (
+from noria.account.providers.light.access import LightAccess
+from noria.account.providers.network_access import finality_problem
+from noria.account.providers.public_network import (
     fetch_file,
     locator_of,
     open_file,
@@ -20,8 +17,11 @@ from noria.client.providers.public_network import (
     public_values,
     stored_file,
 )
-from noria.client.providers.saved_network import GroupNetwork, save_network
-from noria.client.wallet import NoFaucet, Wallet, open_wallet, request_funds
+from noria.account.providers.saved_network import GroupNetwork, save_network
+from noria.account.wallet import NoFaucet, Wallet, open_wallet, request_funds
+from noria.bindings.access import ChainAccessError
+from noria.client.estimates.quotes import ASKED_MAX, read_offers
+from noria.client.job.setup import GAS_WEI
 from noria.network.joining.file_sources import Locator
 from noria.operate.reports import Report
 from noria.primitives.amounts import short_amount

@@ -14,9 +14,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from noria.account.providers.light.folder import Memory, peer_of, read_folder, state_folder
 from noria.bindings.access import MinerContact
 from noria.chain.blocks.store import BlockStore
-from noria.client.providers.light.folder import Memory, peer_of, read_folder, state_folder
 from noria.consensus.rules import chain_rules
 from noria.consensus.slots import slot_start_seconds
 from noria.consensus.validity import ChainRules

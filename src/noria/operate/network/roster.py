@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from noria.account.machines.asking import NAMES_SECONDS, ask_machines
+from noria.account.machines.known import GroupNames
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import open_wallet
 from noria.bindings.access import ChainAccess
 from noria.bindings.member_search import MemberList
 from noria.bindings.members import read_members
-from noria.client.machines.asking import NAMES_SECONDS, ask_machines
-from noria.client.machines.known import GroupNames
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import open_wallet
 from noria.node.group.issued import Issued
 from noria.operate.miner.folder import read_account
 from noria.operate.network.founders import FounderMachine, list_members

@@ -22,7 +22,7 @@ from noria.cluster.messages import SANDBOX, Offer
 from noria.cluster.native.lending import NativeLoan, lend
 from noria.cluster.native.messages import NATIVE
 from noria.cluster.tickets import CORES_MAX, Ticket, read_ticket
-from noria.native.machine import JailUnavailable
+from noria.jail.machine import JailUnavailable
 from noria.operate.miner.events import Event, EventReporter
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import BadArgument

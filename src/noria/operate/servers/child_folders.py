@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from noria._core import StoreError
+from noria.account.providers.network_access import ADVISORY_SECONDS
 from noria.bindings.access import ParentAccess
 from noria.childchain.client.errors import OperatorFailed
 from noria.childchain.client.names import KnownChild, child_folder
@@ -22,7 +23,6 @@ from noria.childchain.client.session import Report
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.store import ReplicaError
-from noria.client.providers.network_access import ADVISORY_SECONDS
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import OperationError
 from noria.primitives.hexes import format_data

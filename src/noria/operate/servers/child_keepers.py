@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.node_url import parse_url
 from noria.bindings.access import ChainAccess, ParentAccess
 from noria.childchain.client.history.choice import HistoryChoice
 from noria.childchain.client.keepers.hearing import reported_theft
@@ -16,7 +17,6 @@ from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report
 from noria.childchain.hub.keepers import InvalidRoster, NamedKeeper, Roster
 from noria.childchain.hub.views import has_keepers, read_committee
-from noria.client.providers.node_url import parse_url
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.types import Address

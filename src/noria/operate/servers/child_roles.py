@@ -8,6 +8,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.network_access import warn_of_old_node
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.bindings.sending import balance_for
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client.keepers.consent import check_consent
@@ -41,9 +44,6 @@ from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
 from noria.childchain.snapshots.download import try_snapshot
-from noria.client.providers.network_access import warn_of_old_node
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.execution.chain import TRANSACTION_GAS_CAP
 from noria.operate.servers.child_folders import (
     check_has_last_blocks,

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import uvloop
 
 from noria._core import StoreLocked
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import Head
 from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.client.names import KnownChild, remember_child
@@ -27,7 +28,6 @@ from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
 from noria.childchain.snapshots.sources import ChildRpc
-from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
 from noria.operate.servers.child_folders import remember_folder
 from noria.operate.servers.child_relayer import hire

@@ -15,7 +15,7 @@ from typing import Any, Final, TextIO
 
 import uvloop
 
-from noria.client.wallet import wallet_address
+from noria.account.wallet import wallet_address
 from noria.node.config import NodeConfig
 from noria.node.config_file import describe_limits
 from noria.node.errors import KeyInUse

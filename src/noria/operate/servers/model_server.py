@@ -10,11 +10,11 @@ from dataclasses import dataclass, field
 
 import uvloop
 
+from noria.account.jobs.chain import Connect
+from noria.account.jobs.closing import close_orphaned
+from noria.account.jobs.store import opened_journal
+from noria.account.wallet import Wallet
 from noria.client.job.setup import Connected
-from noria.client.stored_jobs.chain import Connect
-from noria.client.stored_jobs.closing import close_orphaned
-from noria.client.stored_jobs.store import opened_journal
-from noria.client.wallet import Wallet
 from noria.inference.gateway.app import GatewayApp
 from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.hiring import open_model_job

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import AsyncExitStack, suppress
 from typing import Final, NoReturn, Self
 
-from noria.client.providers.node_errors import NO_METHOD, CallFailed
+from noria.account.providers.node_errors import NO_METHOD, CallFailed
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.gateway.app import OracleGatewayApp
 from noria.oracle.gateway.follower import RequestFollower

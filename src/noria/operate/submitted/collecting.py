@@ -21,8 +21,8 @@ import msgspec
 from noria.client.files.delivery.backups import digest_of
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import FULL
+from noria.jail.driver.terms import LOG, SENT_FILE, ScriptRecord
 from noria.market.messages import ScriptFile
-from noria.native.driver.terms import LOG, SENT_FILE, ScriptRecord
 from noria.operate.submitted.link import HostFailed, HostRefused, ScriptLink
 from noria.operate.submitted.placing import (
     FOLDER,

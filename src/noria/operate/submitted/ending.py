@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.account.jobs.store import ELSEWHERE, opened_journal, view_of
+from noria.account.providers.network_access import RequesterAccess
+from noria.account.wallet import open_wallet
 from noria.bindings.access import ChainAccessError
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.job_on_chain import read_job_on_chain
-from noria.client.providers.network_access import RequesterAccess
-from noria.client.stored_jobs.store import ELSEWHERE, opened_journal, view_of
-from noria.client.wallet import open_wallet
+from noria.jail.driver.terms import KEPT_SECONDS, STOP_SECONDS, ScriptRecord
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import DETACHED, JournalError, StoredJob
 from noria.native.driver.purse import PurseError, Settled, lost_records, settle
-from noria.native.driver.terms import KEPT_SECONDS, STOP_SECONDS, ScriptRecord
 from noria.operate.submitted import records
 from noria.operate.submitted.collecting import ASIDE, collect_files, save_sent
 from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to

@@ -8,8 +8,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from noria.account.machines.known import recall_names
 from noria.bindings.access import ChainAccess
-from noria.client.machines.known import recall_names
+from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import AskScript, MalformedWorkMessage, ScriptAnswer, ScriptState, script_digest
 from noria.market.messages.drivers import ScriptAction
 from noria.market.protocol import work_protocol
@@ -17,7 +18,6 @@ from noria.market.requester.assignment.connection import Connection, MinerRefuse
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.transport import requester_transport
-from noria.native.driver.terms import ScriptRecord
 from noria.network.transport import Transport
 from noria.operate.submitted.records import job_words, owner_wallet
 from noria.primitives.errors import OperationError

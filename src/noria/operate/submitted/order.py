@@ -10,13 +10,13 @@ import msgspec
 
 from noria.client.job.settings import JobThreadSettings
 from noria.client.resume.run import ResumeSession
-from noria.native.calls import CommandPackages
-from noria.native.client.detached.hiring import DetachedOpener
-from noria.native.client.detached.thread import DetachedThread
-from noria.native.client.executor import NativeExecutor
-from noria.native.client.files.mirror import mirrored_folder
-from noria.native.client.functions import PYTHON
-from noria.native.driver.terms import COMMAND, driver_name
+from noria.jail.driver.terms import COMMAND, driver_name
+from noria.jail.protocol.calls import CommandPackages
+from noria.native.detached.hiring import DetachedOpener
+from noria.native.detached.thread import DetachedThread
+from noria.native.executor import NativeExecutor
+from noria.native.files.mirror import mirrored_folder
+from noria.native.functions import PYTHON
 from noria.operate.submitted.project import Project
 from noria.primitives.keys import PrivateKey
 

@@ -19,8 +19,8 @@ from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import DiskRoom, Streamed
 from noria.client.files.report import FileReport, FolderChanges
+from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptState
-from noria.native.driver.terms import ScriptRecord
 from noria.operate.submitted.project import places_of
 from noria.operate.submitted.records import folder_of
 from noria.operate.submitted.watching import has_failed

@@ -17,15 +17,16 @@ from noria.client.files.inputs.trees import LINK_LEAVES, Tree, amount_of, scan
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
+from noria.functions.captured import CannotTravel
 from noria.hosting.client.ignored import IgnoredPaths
 from noria.hosting.services.client.packages import ChosenPackages, choose_packages
 from noria.hosting.services.client.programs import ServiceCommand, ServiceCommandReader
 from noria.hosting.version import CannotHost
-from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.client.commands.sbatch import read_request
-from noria.native.client.conda import option as conda_option
-from noria.native.client.conda.lock_files import LockedEnvironment
-from noria.native.client.files.mirror import mirrored_folder
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX
+from noria.native.commands.sbatch import read_request
+from noria.native.conda import option as conda_option
+from noria.native.conda.lock_files import LockedEnvironment
+from noria.native.files.mirror import mirrored_folder
 from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
 from noria.operate.submitted.snakefiles import (
     SNAKEFILE_SUFFIXES,
@@ -38,7 +39,6 @@ from noria.operate.submitted.variables import missed_variables, parse_variables
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
-from noria.work.functions import CannotTravel
 from noria.work.units.ids import BlobId, blob_id
 
 CACHE: Final = "__pycache__"

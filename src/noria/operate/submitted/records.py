@@ -12,11 +12,11 @@ from typing import Final
 
 import msgspec
 
-from noria.client.providers.saved_network import network_file
-from noria.client.stored_jobs.store import opened_journal
-from noria.client.wallet import Wallet, open_wallet
+from noria.account.jobs.store import opened_journal
+from noria.account.providers.saved_network import network_file
+from noria.account.wallet import Wallet, open_wallet
+from noria.jail.driver.terms import OWNER_FOLDER, RECORD_FILE, ScriptRecord, driver_name
 from noria.market.requester.journal import StoredJob, journal_path
-from noria.native.driver.terms import OWNER_FOLDER, RECORD_FILE, ScriptRecord, driver_name
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.file_lock import LocksUnsupported, try_lock
 from noria.primitives.disk.files import PRIVATE, sync_folder, write_atomically

@@ -7,10 +7,10 @@ import re
 from collections.abc import Container, Mapping, Sequence
 from typing import Final
 
-from noria.native.calls import JAILS_VARIABLES
+from noria.functions.capture.analysis.variables import SET_BY_OTHERS, WITHOUT_EFFECT, WORKERS_OWN
+from noria.functions.preludes.call_setup import call_setup
+from noria.jail.protocol.calls import JAILS_VARIABLES
 from noria.primitives.errors import BadArgument, InvalidOption
-from noria.work.capture.analysis.variables import SET_BY_OTHERS, WITHOUT_EFFECT, WORKERS_OWN
-from noria.work.preludes.call_setup import call_setup
 
 _SHELLS_OWN: Final = re.compile(r"PWD|OLDPWD|SHELL|SHLVL|HOSTNAME")
 _READS: Final = re.compile(rb"environ|getenv")

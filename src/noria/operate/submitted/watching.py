@@ -10,18 +10,17 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final
 
 from noria.bindings.access import ChainAccess
+from noria.jail.driver.terms import KEPT_SECONDS, LOG, ScriptRecord
 from noria.market.messages import ScriptState
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import Explanation, Reason
-from noria.native.driver.terms import KEPT_SECONDS, LOG, ScriptRecord
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink, link_to
 from noria.operate.submitted.records import command_for, folder_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
-from noria.primitives.text import one_line
+from noria.primitives.text import one_line, printable
 from noria.primitives.times import format_iso_time, format_time
 from noria.primitives.types import Address
-from noria.work.results.decode import printable
 
 FOLLOW_SECONDS: Final = 1.0
 SILENT_SECONDS: Final = 900.0

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from msgspec import Raw
 
+from noria.account.providers.node_errors import CallFailed
+from noria.account.providers.saved_network import SavedNetworkError, load_network
 from noria.bindings.access import ChainAccessError
-from noria.client.providers.node_errors import CallFailed
-from noria.client.providers.saved_network import SavedNetworkError, load_network
 from noria.operate.version import client_version
 from noria.operate.web.upstream import Visitor
 from noria.rpc.errors import METHOD_NOT_FOUND, RpcError, server_error

@@ -16,21 +16,21 @@ from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
 
+from noria.account.jobs import store as job_store
+from noria.account.jobs.chain import read_on_chain
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.progress import progress_summary, progress_values
+from noria.account.machines.known import recall_names
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, chain_values
 from noria.client.disputes.reading import read_disputes, unread_disputes
 from noria.client.disputes.report import dispute_values
 from noria.client.logs.following import last_lines
-from noria.client.machines.known import recall_names
-from noria.client.stored_jobs import store as job_store
-from noria.client.stored_jobs.chain import read_on_chain
-from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.progress import progress_summary, progress_values
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
-from noria.native.client.reports import without_reports
+from noria.native.reports import without_reports
 from noria.operate.submitted.watching import explain_script
 from noria.operate.web.images import NoImage, read_image
 from noria.operate.web.scripts import known_script, refresh_script

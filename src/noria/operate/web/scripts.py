@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from noria.bindings.access import ChainAccessError
+from noria.jail.driver.terms import LOG, ScriptRecord
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import StoredJob
-from noria.native.driver.terms import LOG, ScriptRecord
 from noria.operate.submitted.link import link_to
 from noria.operate.submitted.records import folder_of, readable_record_of
 from noria.operate.submitted.watching import LogText, log_pieces, script_values

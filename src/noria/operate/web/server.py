@@ -10,7 +10,7 @@ from typing import Final
 
 from starlette.types import Scope
 
-from noria.client.providers.local_network import find_networks
+from noria.account.providers.local_network import find_networks
 from noria.operate.web import forwarding, group, jobs
 from noria.operate.web.upstream import Upstream, Visitor
 from noria.rpc.config import LOCAL_HOSTS, RpcConfig

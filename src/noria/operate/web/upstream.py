@@ -11,12 +11,12 @@ from typing import Final
 
 import msgspec
 
+from noria.account.providers.local_network import NoNode
+from noria.account.providers.network_access import open_access
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.node_socket import NodeSocket
+from noria.account.providers.rpc_access import CONNECT_SECONDS, FAILOVER_PING_SECONDS, RpcAccess
 from noria.bindings.access import ChainAccessError
-from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import open_access
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.providers.node_socket import NodeSocket
-from noria.client.providers.rpc_access import CONNECT_SECONDS, FAILOVER_PING_SECONDS, RpcAccess
 from noria.rpc.errors import METHOD_NOT_FOUND, RpcError, limit_exceeded
 from noria.rpc.http.websocket import WebSocketSession
 from noria.rpc.subscriptions import notification

@@ -7,11 +7,11 @@ from typing import Final
 
 import msgspec
 
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.wallet import FAUCET_WEI, FaucetsDecline, NoFaucet, request_funds
 from noria.bindings.access import CallReverted, TransactionResult
 from noria.bindings.sending import SEND_SECONDS, balance_for
 from noria.bindings.unblocking_sender import parent_sender
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import FAUCET_WEI, FaucetsDecline, NoFaucet, request_funds
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.client.errors import NotTheSigner, OracleError
 from noria.oracle.hub.calls import open_call, publish_call, report_call

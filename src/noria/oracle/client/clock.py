@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from noria.client.providers.node_errors import NO_METHOD, CallFailed
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.node_errors import NO_METHOD, CallFailed
+from noria.account.providers.rpc_access import RpcAccess
 from noria.oracle.client.errors import OracleError
 from noria.oracle.terms import LATE_SECONDS
 

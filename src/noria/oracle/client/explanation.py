@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.market.requester.errors import plain_text
 from noria.oracle.client.errors import NotVerifiable
 from noria.oracle.client.history import TOO_OLD, find_event, find_request

@@ -6,10 +6,10 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from noria.account.providers.node_errors import CallFailed
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccess, EventLog
 from noria.bindings.logs import pages
-from noria.client.providers.node_errors import CallFailed
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.client.errors import NotVerifiable
 from noria.oracle.hub.events import Answered, Asked, Reported, decode_event, topic_of

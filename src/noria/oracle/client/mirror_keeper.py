@@ -13,14 +13,14 @@ from typing import Final
 
 import msgspec
 
+from noria.account.providers.node_errors import CallFailed
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError, NotANode
 from noria.bindings.transactions import with_margin
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import MAX_FEE_WEI, send_payment, sign_payment
 from noria.childchain.rules import MAX_WORK
-from noria.client.providers.node_errors import CallFailed
-from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.mirrors import find_mirror, remember_mirror
 from noria.oracle.hub.state import LATEST_SLOT, Round
 from noria.oracle.mirror import MirrorError, deployment, mirror_address, read_mirror, update_call

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import reach_operator
 from noria.childchain.genesis import child_chain_id
-from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client import mirrors
 from noria.oracle.client.mirror_keeper import MirrorKeeper
 from noria.oracle.client.mirrors import MirrorStatus

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.names import KnownChild, child_folder, known_children
@@ -15,7 +16,6 @@ from noria.childchain.client.payments import reach_operator
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.hub.views import read_parameters
 from noria.childchain.operator.policy import Policy
-from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.hub.state import Round
 from noria.oracle.mirror import MirrorError, read_mirror
 from noria.oracle.terms import FeedTerms

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.oracle.client.errors import NotVerifiable, Unanswered
 from noria.oracle.client.history import TOO_OLD, find_event, find_request, transaction_input
 from noria.oracle.client.requests import show_answer

@@ -7,8 +7,8 @@ import re
 import time
 from typing import Final, NoReturn
 
+from noria.account.wallet import WalletError
 from noria.bindings.access import ChainAccessError
-from noria.client.wallet import WalletError
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.clock import signing_time
 from noria.oracle.client.errors import NoFreshValue, OracleError, UnknownFeed

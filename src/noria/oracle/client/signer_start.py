@@ -7,9 +7,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from noria.client.providers.local_network import NoNode, find_networks
-from noria.client.providers.network_access import open_access
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.local_network import NoNode, find_networks
+from noria.account.providers.network_access import open_access
+from noria.account.providers.rpc_access import RpcAccess
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.names import feeds_called, find_feed
 from noria.oracle.descriptions import REVERTS, describe_terms

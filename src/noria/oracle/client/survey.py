@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
-from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.clock import chain_now
 from noria.oracle.client.errors import OracleError
 from noria.oracle.client.mirrors import MirrorStatus, list_mirrors

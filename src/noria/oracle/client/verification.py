@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from noria.client.providers.node_errors import NO_METHOD, CallFailed
-from noria.client.providers.rpc_access import RpcAccess
+from noria.account.providers.node_errors import NO_METHOD, CallFailed
+from noria.account.providers.rpc_access import RpcAccess
 from noria.oracle.client.reports import PostedReport
 from noria.oracle.client.requests import quote, show_text
 from noria.oracle.evidence import EvidenceSummary, InvalidEvidence, PageNotSigned, summarise, verify_evidence

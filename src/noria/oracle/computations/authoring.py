@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from noria.functions.capture.versions import VersionReport, compare_sources
 from noria.oracle.computations.adapter import _with_abi
 from noria.oracle.sources.document import COMPUTATION_FORMAT, InvalidSource, SourceDocument, build_source
 from noria.oracle.sources.file import read_bytes, read_text
 from noria.oracle.terms import COMPUTATION_FUEL_MAX, DOCUMENT_BYTES_MAX
-from noria.work.capture.versions import VersionReport, compare_sources
 from noria.work.runtimes import SCIENCE, pinned
 from noria.work.units.ids import ProgramId
 

@@ -10,6 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from noria.functions.capture import archive, values
+from noria.functions.capture.recipes import StepRef, encode_with_refs
+from noria.functions.preludes.patch_code import patch_steps
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.engine.formats import SALT_BYTES, Kind, encode_input
@@ -17,10 +20,7 @@ from noria.oracle.extract import BAD_ARGUMENTS, BAD_RESULT, FUNCTION_FAILED, OUT
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.sources.document import Computation
 from noria.oracle.terms import TEXT_BYTES_MAX
-from noria.work.capture import archive, values
-from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest.container import ATTRIBUTE, CALL, IMPORT, MODULE, OUTPUT_MAGIC, Step, parse_raised
-from noria.work.preludes.patch_code import patch_steps
 from noria.work.runtimes import SCIENCE
 from noria.work.science_patches.notices import MARK
 from noria.work.units.receipts import Status

@@ -7,9 +7,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
+from noria.account.providers.node_errors import WrongNetwork
 from noria.bindings.access import ChainAccess, ChainAccessError, EventLog, Head
 from noria.bindings.logs import scan
-from noria.client.providers.node_errors import WrongNetwork
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.gateway.results import PaidResults
 from noria.oracle.gateway.signature import GatewaySignature

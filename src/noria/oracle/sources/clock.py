@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ast
 
+from noria.functions.capture.analysis.clocks import reads_date_of_records
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern, SourceDoubt
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture.analysis.clocks import reads_date_of_records
 
 
 def frozen_clock(source: SourceDocument) -> list[SourceDoubt]:

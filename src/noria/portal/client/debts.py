@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from noria.account.providers.payment_checks import keyless_danger
 from noria.bindings.access import CallReverted, ChainAccess, ParentAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.portal import calls, views
@@ -19,7 +20,6 @@ from noria.childchain.client.payments import reach_operator, sign_payment, submi
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.replica.chain import Replica
-from noria.client.providers.payment_checks import keyless_danger
 from noria.execution.system_contracts import PORTAL
 from noria.portal.diagnosis import UPGRADE
 from noria.portal.status import Debt

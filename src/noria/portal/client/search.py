@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccess, ChainAccessError, ParentAccess
 from noria.bindings.portal.events import decode_event
 from noria.bindings.portal.letters import MAIN
@@ -22,7 +23,6 @@ from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.operator.execution import ChildExecution
-from noria.client.providers.rpc_access import RpcAccess
 from noria.portal.diagnosis import explain
 from noria.portal.records import ReplicaAccess, lacks_logs
 from noria.portal.status import Status, chain_name

@@ -1,12 +1,16 @@
-"""The environment with which this process began."""
+"""The environment with which this process began, and the limits on the variables that a call may bring."""
 
 from __future__ import annotations
 
 import os
 from functools import cache
 from pathlib import Path
+from typing import Final
 
 from noria.primitives.system import is_macos
+
+ENV_BYTES_MAX: Final = 32 << 10
+ENV_COUNT_MAX: Final = 256
 
 
 @cache

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.work.errors import MalformedResult
 from noria.work.files.manifest import FILES_MAX
 from noria.work.files.paths import InvalidPath, check_paths
-from noria.work.results.decode import MalformedResult, split_report
+from noria.work.reports import split_report
 
 RETURNED_FILES_MAX: Final = 2 * FILES_MAX
 """A unit may change every file of its folder, and create as many again."""

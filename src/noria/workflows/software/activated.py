@@ -16,9 +16,9 @@ from typing import Final
 
 import msgspec
 
-from noria.native.client.conda.option import CondaFile, CondaLocks, source_of
-from noria.native.client.conda.recipes import EXPLICIT, PIP_PIN, RecipeError, recipe_of_text
-from noria.native.conda.locks import WHEELS
+from noria.jail.conda.locks import WHEELS
+from noria.native.conda.option import CondaFile, CondaLocks, source_of
+from noria.native.conda.recipes import EXPLICIT, PIP_PIN, RecipeError, recipe_of_text
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.system import is_linux
 from noria.work.distributions import normalised

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
-from noria.native.conda.locks import SUBDIRS
+from noria.jail.conda.locks import SUBDIRS
 from noria.primitives.system import is_linux
 from noria.work.distributions import COMPILED, normalised
 from noria.work.files.manifest import FILES_MAX

@@ -11,11 +11,11 @@ from typing import Any, Final
 from snakemake.deployment.conda import CondaEnvNameSpec
 from snakemake.logging import logger
 
-from noria.native.client.conda.option import CondaLocks
-from noria.native.client.conda.pip_section import DirectRequirement, requirements_of
-from noria.native.client.conda.pip_solving import NoWheels
-from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
-from noria.native.conda.channels import own_channels, public_url
+from noria.jail.conda.channels import own_channels, public_url
+from noria.native.conda.option import CondaLocks
+from noria.native.conda.pip_section import DirectRequirement, requirements_of
+from noria.native.conda.pip_solving import NoWheels
+from noria.native.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.primitives.system import is_linux
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name

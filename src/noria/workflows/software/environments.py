@@ -9,9 +9,9 @@ from snakemake.deployment.conda import CondaEnvFileSpec
 from snakemake.sourcecache import LocalSourceFile
 from snakemake_interface_executor_plugins.settings import DeploymentMethod
 
-from noria.native.client.conda.option import CondaLocks, lock_path
-from noria.native.client.conda.recipes import EXPLICIT
-from noria.native.client.conda.solving import SolveTarget
+from noria.native.conda.option import CondaLocks, lock_path
+from noria.native.conda.recipes import EXPLICIT
+from noria.native.conda.solving import SolveTarget
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.inputs import normal_name, read_code
 from noria.workflows.software.activated import JobEnvironment, lasting_copy, pin_file_of

@@ -18,10 +18,10 @@ from typing import Any, Final
 
 from packaging.requirements import Requirement
 
-from noria.native.calls import PLATFORMS, SENT
-from noria.native.client.dependencies.installed import PackageOrigin, installed_in, providers
-from noria.native.client.dependencies.requirements import PackageResolver
-from noria.work.capture.origins import CannotTravel
+from noria.functions.capture.origins import CannotTravel
+from noria.jail.protocol.calls import PLATFORMS, SENT
+from noria.native.dependencies.installed import PackageOrigin, installed_in, providers
+from noria.native.dependencies.requirements import PackageResolver
 from noria.work.distributions import applies, declared_by, normalised, parse
 from noria.workflows.files.inputs import DOCUMENT_SUFFIXES, normal_name, strings_in, words_of
 from noria.workflows.files.sources import tracked_files

@@ -19,9 +19,9 @@ from snakemake.deployment.conda import CondaEnvFileSpec, Env
 from snakemake.persistence import PersistenceBase
 from snakemake.sourcecache import LocalSourceFile
 
-from noria.native.client.conda.pip_section import requirements_of
-from noria.native.client.conda.recipes import RecipeError, read_text, recipe_of_text
-from noria.native.conda.locks import SUBDIRS
+from noria.jail.conda.locks import SUBDIRS
+from noria.native.conda.pip_section import requirements_of
+from noria.native.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.workflows.errors import RuleRefused
 from noria.workflows.files.listing import STATE
 from noria.workflows.software.environments import PIN_SUFFIX, common_environment, uses_conda

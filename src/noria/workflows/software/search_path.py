@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.outside import TAKEN, TAKEN_IN_JAIL
-from noria.native.client.dependencies.installed import installed_in, providers
+from noria.native.dependencies.installed import installed_in, providers
 from noria.workflows.files.inputs import NamedPaths, code_in, normal_name
 from noria.workflows.files.sources import may_travel, tracked_files
 

@@ -14,7 +14,7 @@ from functools import cached_property
 from pathlib import Path
 
 from noria import NativeExecutor
-from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.operate.miner.agents import fleet_folder
 from tests.cli.command import noria
 from tests.cli.market_network import User

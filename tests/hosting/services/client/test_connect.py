@@ -14,8 +14,8 @@ from noria.hosting.services.host.consent import Consents, ServiceMachine
 from noria.hosting.services.messages import AskConsent, Consent
 from noria.hosting.services.settings import ServiceSettings
 from noria.hosting.version import CannotHost, InvalidVersion
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.machine import MachineSettings
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.machine import MachineSettings
 from noria.network.errors import RequestRefused
 from noria.primitives.errors import BadArgument
 from tests.hosting.services.client.scripted_hosts import PRICE, A, B, C, D, E, Scripted, returning

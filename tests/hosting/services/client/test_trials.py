@@ -14,7 +14,7 @@ from noria.hosting.services.client import trials
 from noria.hosting.services.client.consent import NoHosts
 from noria.hosting.services.host import trials as host_trials
 from noria.hosting.services.settings import ServiceSettings
-from noria.native.packages import NoWheel
+from noria.jail.packages import NoWheel
 from noria.network.errors import Refusal, RequestRefused
 
 A, B, C, D, E, OWNER = (bytes([number]) * 20 for number in range(1, 7))

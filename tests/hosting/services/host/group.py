@@ -23,9 +23,9 @@ from noria.hosting.services.pipe.client import PipeClient
 from noria.hosting.services.settings import SERVICE, ServiceSettings
 from noria.hosting.services.tickets import TicketAudience, sign_ticket
 from noria.hosting.version import CHUNK_BYTES, SETTINGS, Settings, Update
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.jail.mounts.view import View
-from noria.native.machine import MachineSettings
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.machine import MachineSettings
+from noria.jail.mounts.view import View
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.concurrency.background import stop_tasks
 from noria.work.files.manifest import Entry, Folder

@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from noria.hosting.services import messages as wire
-from noria.native.connections.policy import ConnectionPolicy
+from noria.jail.connections.policy import ConnectionPolicy
 from noria.primitives.addresses import checksum_address
 from tests.hosting.chain import OWNER
 from tests.hosting.cluster import PATIENT

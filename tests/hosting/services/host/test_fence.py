@@ -13,8 +13,8 @@ from noria.hosting.services.host import fence as fence_module
 from noria.hosting.services.host.connections import REMARKS_MAX, ConnectionLog
 from noria.hosting.services.host.fence import RESET_SECONDS, ConnectionFence
 from noria.hosting.services.host.log import ServiceLog
-from noria.native.connections.switchboard import WATCH_SECONDS
-from noria.native.connections.traffic import LISTED_MAX, TrafficMeter
+from noria.jail.connections.switchboard import WATCH_SECONDS
+from noria.jail.connections.traffic import LISTED_MAX, TrafficMeter
 from tests.hosting.chain import OWNER
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from noria.hosting.services.jail.server import ServerJail
 from noria.hosting.services.settings import ServiceSettings
-from noria.native.jail.mounts.view import View
+from noria.jail.mounts.view import View
 from tests.native.jails import require_jail
 
 PYTHON = f"3.{sys.version_info.minor}"

@@ -11,8 +11,8 @@ import pytest
 from noria._core import MachineFailure
 from noria.hosting.services.attributes import links_of, plain_entries, read_attributes
 from noria.hosting.services.jail.data import scan
-from noria.native.jail.exchange import LimitReached
-from noria.native.programs import add_programs
+from noria.jail.exchange import LimitReached
+from noria.jail.programs import add_programs
 from tests.hosting.services.jail.folders import EMPTY, Store, content
 
 pytestmark = pytest.mark.slow

@@ -9,15 +9,15 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 
+from noria.account.jobs import search as wallet_jobs
+from noria.account.jobs.chain import read_on_chain
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.recovery import close_orphaned_jobs
 from noria.bindings.access import ChainAccessError, MinerContact
 from noria.bindings.market import calls, job_search
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import has_keyed_endings, read_job
-from noria.client import wallet_jobs
 from noria.client.job import guard
-from noria.client.job.recovery import close_orphaned_jobs
-from noria.client.stored_jobs.chain import read_on_chain
-from noria.client.stored_jobs.charges import with_chain
 from noria.execution.spec.forks import DEFENCES, FORKS_AT_GENESIS
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
@@ -25,8 +25,8 @@ from noria.market.requester.job_contract import OpenedJob
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.tracker import JobTracker
-from noria.native.client.detached.finality import CapFinality
-from noria.native.client.detached.hiring import DetachedOpener
+from noria.native.detached.finality import CapFinality
+from noria.native.detached.hiring import DetachedOpener
 from noria.primitives.types import NOR
 from tests.childchain.parent import BEFORE_DEFENCES
 from tests.contracts.market import CLOSE, REQUESTER, SESSION, STRANGER, Market, key_of, market_spec

@@ -3,11 +3,11 @@
 from collections import defaultdict
 from concurrent.futures import wait
 
+from noria.account.wallet import SponsorUnreached
 from noria.bindings.sending import TransactionSender
 from noria.client.job import settings, setup
-from noria.client.wallet import SponsorUnreached
 from noria.market.requester import job_config
-from noria.native.client import executor
+from noria.native import executor
 from noria.primitives.types import NOR
 from tests.childchain.parent import KEYS
 from tests.simulation.jobs.sweep import LIMIT, Program, Sweep, User

@@ -9,7 +9,7 @@ from noria.bindings.market.events import Opened, decode_event
 from noria.bindings.market.views import MinerRegistry
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.execution.system_contracts import JOB_MARKET, MINER_REGISTRY
-from noria.native.calls import PROGRAM
+from noria.jail.protocol.calls import PROGRAM
 from tests.hosting.chain import OWNER, PRICE, STRANGER
 from tests.simulation.jobs.group.member import Member
 from tests.simulation.jobs.steps import later

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from noria.account.jobs.charges import with_chain
+from noria.account.jobs.store import job_values
+from noria.account.wallet import GroupDeclines
 from noria.bindings.market.calls import raise_cap_call, top_up_call
 from noria.bindings.sending import TransactionSender
 from noria.client.job import setup
-from noria.client.stored_jobs.charges import with_chain
-from noria.client.stored_jobs.store import job_values
-from noria.client.wallet import GroupDeclines
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.errors import BudgetSpent, NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobContract

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from noria.account.providers.node_url import parse_url
 from noria.bindings.access import ParentAccess
 from noria.childchain.client.names import KnownChild
 from noria.childchain.hub.views import is_kept
-from noria.client.providers.node_url import parse_url
 
 SKIP_OPTION: Final = "--skip-history (skip_history=True)"
 NODE_OPTION: Final = "--child-node URL (child_nodes)"

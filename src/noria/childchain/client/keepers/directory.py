@@ -12,11 +12,11 @@ from typing import Any, Final, Self
 from websockets.exceptions import InvalidURI
 from websockets.uri import parse_uri
 
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.node_socket import NodeSocket
+from noria.account.providers.node_url import InvalidUrl, socket_url
+from noria.account.providers.rpc_access import RpcAccess
 from noria.childchain.snapshots.sources import ChildRpc
-from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.providers.node_socket import NodeSocket
-from noria.client.providers.node_url import InvalidUrl, socket_url
-from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import bad_argument

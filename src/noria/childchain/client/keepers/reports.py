@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.client.light.proofs import prove_code
@@ -22,7 +23,6 @@ from noria.childchain.genesis import child_chain_id
 from noria.childchain.hub.keepers import Roster
 from noria.childchain.hub.views import ChildState
 from noria.childchain.snapshots.sources import ChildRpc
-from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.addresses import checksum_address
 from noria.primitives.text import one_line
 from noria.primitives.types import ZERO_ADDRESS, Address

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted
 from noria.bindings.logs import pages
 from noria.bindings.sending import TransactionReverted
@@ -24,7 +25,6 @@ from noria.childchain.hub.events import Claimed, Queued, child_topic, decode_eve
 from noria.childchain.hub.periods import window_end
 from noria.childchain.hub.views import is_claimed, read_batch_hash
 from noria.childchain.messages import OUTBOX_DEPTH, Batch, EntryKind, Message
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import CHAIN_HUB, GATEWAY
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Hash32

@@ -8,13 +8,13 @@ from typing import Annotated, Final
 import msgspec
 
 from noria._core import Account, InvalidEncoding, InvalidProof, decode_header, verify_state_proof
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.access_json import decode_bytes, decode_number
 from noria.childchain.directory import NodeStanding
 from noria.childchain.hub.batch_search import find_batch
 from noria.childchain.hub.views import ChildState, read_outbox_root
 from noria.childchain.messages import LISTED_MESSAGES_MAX, OUTBOX_DEPTH, Batch, Message
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import GATEWAY
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final, Self, TypeVar
 
+from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.bindings.access import ChainAccessError, Head, ParentAccess
 from noria.bindings.portal.tokens import is_token
 from noria.childchain.client.errors import NeedsReplica
@@ -23,7 +24,6 @@ from noria.childchain.directory import nodes_of
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.views import ChildState, is_kept, read_limits, read_parameters
 from noria.childchain.replica.checks import Fault
-from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line
 from noria.primitives.types import Address

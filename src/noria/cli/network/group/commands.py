@@ -10,6 +10,7 @@ from typing import Annotated, Final
 
 import typer
 
+from noria.account.providers.saved_network import SavedNetworkError, forget_network, load_network
 from noria.cli.network.group.options import WAIT_SECONDS, DirOption, MemberOptions, ScienceOption, WaitOption
 from noria.cli.network.output import printer, sentences
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
@@ -19,7 +20,6 @@ from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
 from noria.cli.shared.output import CliOutput, interruptible
 from noria.cli.shared.quantities import WHOLE_SECONDS
-from noria.client.providers.saved_network import SavedNetworkError, forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
 from noria.node.group.messages import NetworkKind

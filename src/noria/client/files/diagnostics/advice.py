@@ -14,9 +14,9 @@ from noria.client.files.outside import UNREACHED
 from noria.client.files.places import WrittenPlaces, paths_of, places_for, writes_option
 from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.spellings import relative_name
+from noria.functions.results.decode import file_advice
 from noria.work.carried.lookup_guest import INITARGS, sent_name
 from noria.work.files.source import FolderSource
-from noria.work.results.decode import file_advice
 
 NAME_LENGTH_MAX: Final = 1024
 """A longer name gets no advice, because each of its folders costs a look at the disk."""

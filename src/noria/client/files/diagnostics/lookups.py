@@ -31,11 +31,11 @@ from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import Review
 from noria.client.survey import is_own, survey
+from noria.functions.results.doubts import DoubtWatch
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import Once, tell, warn
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
-from noria.work.results.doubts import DoubtWatch
-from noria.work.results.notices import SandboxWarning
 
 TIMES: Final = frozenset(
     name

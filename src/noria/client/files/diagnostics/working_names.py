@@ -16,10 +16,10 @@ from typing import Final
 
 from noria.client.files.output import Content, streamed
 from noria.client.files.renaming import JAIL_FOLDER, Renaming
+from noria.functions.results.decoder import strings_through
 from noria.primitives.voice import Once, tell
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import Folder
-from noria.work.results.decoder import strings_through
 
 SEARCHED_BYTES: Final = 1 << 20
 """The start of each written file is searched. A list of names shows one early."""

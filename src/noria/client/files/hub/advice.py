@@ -9,8 +9,8 @@ from typing import Final
 from noria.client.files.hub.cache import PREFIX, SCHEME, CachedRevision, HubModel, find_revisions
 from noria.client.files.hub.sent import FOLDER
 from noria.client.files.hub.torch_cache import CHECKPOINTS, TORCH_HOME, TorchModel, hub_folder
-from noria.work.functions import CannotTravel
-from noria.work.results.decode import RemoteError
+from noria.functions.captured import CannotTravel
+from noria.functions.results.decode import RemoteError
 
 LOOKUPS_MAX: Final = 128
 """Loading a model misses a few dozen files. A miner could list thousands, and each costs a disk access."""

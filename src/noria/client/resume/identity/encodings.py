@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from noria.client.resume.identity.fingerprint import digest_of
+from noria.functions.capture.large.scanner import EncodingScanner
 from noria.primitives.hashes import blake3
-from noria.work.capture.large.scanner import EncodingScanner
 
 NUMBERED: Final = re.compile(b"[RBV]")
 

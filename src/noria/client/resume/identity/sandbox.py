@@ -15,9 +15,9 @@ from noria.client.resume.identity.fingerprint import Fingerprint, digest_of, pri
 from noria.client.resume.identity.plain import plain
 from noria.client.resume.identity.sources import SourceLayout, packages_in
 from noria.client.resume.identity.steps import StepOutline
+from noria.functions.captured import STANDARD, Call, CapturedFunction
 from noria.primitives.hashes import blake3
-from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.functions import STANDARD, Call, CapturedFunction
+from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.decoder import decode
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.runtimes import pinned

@@ -29,8 +29,8 @@ from noria.client.resume.identity.fingerprint import (
     part_name,
 )
 from noria.client.resume.identity.sources import SourceLayout, is_salted, syntax_of
-from noria.work.capture.origins import Origin, origin_of
-from noria.work.functions import SCIENCE
+from noria.functions.capture.origins import Origin, origin_of
+from noria.functions.captured import SCIENCE
 from noria.work.guest.container import (
     ATTRIBUTE,
     CALL,

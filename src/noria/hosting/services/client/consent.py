@@ -16,8 +16,8 @@ from noria.hosting.services.binaries import CONTINUES_ANYWAY, Binary
 from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.messages import AskConsent, Consent
 from noria.hosting.services.settings import ServiceSettings
+from noria.jail.connections.destinations import AllowList
 from noria.market.requester.machine_names import machine_name
-from noria.native.connections.destinations import AllowList
 from noria.primitives.types import Address
 
 Commands = Sequence[tuple[str, ...]]

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from noria.client.providers.network_access import RequesterAccess
+from noria.account.providers.network_access import RequesterAccess
 from noria.hosting.client.backup_files import save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say

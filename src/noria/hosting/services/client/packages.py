@@ -17,15 +17,15 @@ from typing import Final
 from packaging.requirements import Requirement
 
 from noria.client.files.inputs.hashing import refuse_keys
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.capture.packages import package_files
 from noria.hosting.client.declared import declared
 from noria.hosting.client.requirements import TESTS, imports, unmet
 from noria.hosting.services.client.programs import ServiceCommand, files_of_module
 from noria.hosting.version import CannotHost
-from noria.native.calls import PLATFORMS
-from noria.native.client.dependencies.installed import Installed, PackageOrigin, installed_in, places
-from noria.native.client.dependencies.requirements import PIN, PackageResolver, Requirements
-from noria.work.capture.origins import CannotTravel
-from noria.work.capture.packages import package_files
+from noria.jail.protocol.calls import PLATFORMS
+from noria.native.dependencies.installed import Installed, PackageOrigin, installed_in, places
+from noria.native.dependencies.requirements import PIN, PackageResolver, Requirements
 from noria.work.distributions import COMPILED, applies, normalised, parse_all
 
 COMPANIONS: Final = {

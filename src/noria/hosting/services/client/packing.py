@@ -43,9 +43,9 @@ from noria.hosting.services.settings import (
     Visitors,
 )
 from noria.hosting.version import CHUNK_BYTES, FILES, KEPT_HOME, OPTIONS, SETTINGS, CannotHost, Settings
-from noria.native.calls import InvalidCall, check_env
-from noria.native.client.functions import PYTHON
-from noria.native.connections.destinations import InvalidDestination, parse_destinations
+from noria.jail.connections.destinations import InvalidDestination, parse_destinations
+from noria.jail.protocol.calls import InvalidCall, check_env
+from noria.native.functions import PYTHON
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
 

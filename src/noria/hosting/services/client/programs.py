@@ -15,7 +15,7 @@ from typing import Final
 
 from noria.hosting.services.binaries import BUILDS_MAX, CONTINUES_ANYWAY, ELF, LINUX, Binary, build_of
 from noria.hosting.version import CannotHost
-from noria.native.client.dependencies.installed import places
+from noria.native.dependencies.installed import places
 from noria.work.distributions import normalised
 
 PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")

@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import Final
 
 from noria.hosting.services.binaries import LINUX, Binary, BuildRequirements
-from noria.native.jail.mounts.view import DATA, View
+from noria.jail.mounts.view import DATA, View
 
 NODE_SECONDS: Final = 5
 

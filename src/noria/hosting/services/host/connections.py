@@ -11,8 +11,8 @@ from noria.hosting.services.host.fence import ConnectionFence
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.host.log import ServiceLog
 from noria.hosting.services.host.run import JailRun
-from noria.native.connections.names import NOT_LISTED
-from noria.native.connections.traffic import TrafficReport
+from noria.jail.connections.names import NOT_LISTED
+from noria.jail.connections.traffic import TrafficReport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.concurrency.ticks import next_tick

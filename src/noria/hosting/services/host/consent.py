@@ -11,10 +11,10 @@ from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import is_member
 from noria.hosting.services.probe import Probe
 from noria.hosting.services.settings import ServiceSettings
-from noria.native.jail.mounts.view import View
-from noria.native.machine_settings import Installer, MachineSettings
-from noria.native.python_versions import how_to_add
-from noria.native.shapes import too_little
+from noria.jail.machine_settings import Installer, MachineSettings
+from noria.jail.mounts.view import View
+from noria.jail.protocol.shapes import too_little
+from noria.jail.python_versions import how_to_add
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.types import Address, Hash32

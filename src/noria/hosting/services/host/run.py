@@ -11,8 +11,8 @@ from typing import Final
 from noria._core import MachineFailure
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.jail.server import Process, ServerJail
-from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.jail.exchange import LimitReached
+from noria.jail.exchange import LimitReached
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.primitives.concurrency.background import loop_time, stop_tasks
 from noria.primitives.concurrency.ticks import next_tick
 from noria.primitives.errors import Error

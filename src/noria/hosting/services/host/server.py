@@ -28,7 +28,7 @@ from noria.hosting.services.host.seat import HostRole
 from noria.hosting.services.host.supervisor import Supervisor
 from noria.hosting.services.host.trials import PackageTrials
 from noria.hosting.services.jail.server import StartJail
-from noria.native.jail.process import remove_folder
+from noria.jail.process import remove_folder
 from noria.network.errors import Refusal
 from noria.network.transport import Request
 from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks

@@ -37,9 +37,9 @@ from noria.hosting.services.host.seat import HostRole
 from noria.hosting.services.host.working import WorkingData
 from noria.hosting.services.jail.server import OutsideAccess, ServerJail, StartJail
 from noria.hosting.services.messages import RELEASE, Copied, GetService, Phase, ServiceStatus, TakeCopy
-from noria.native.jail.exchange import LimitReached
-from noria.native.jail.process import JailUnavailable
-from noria.native.jail.usage import disk_bytes
+from noria.jail.exchange import LimitReached
+from noria.jail.process import JailUnavailable
+from noria.jail.usage import disk_bytes
 from noria.network.errors import Refusal, TransportError
 from noria.primitives.backoff import Backoff
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time, race

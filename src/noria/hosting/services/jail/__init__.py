@@ -1,6 +1,6 @@
 """The jail in which a service runs, and the conversion between its working folder and a state.
 
-A native call's jail (`noria.native.jail`) runs one call and ends. A service needs the same walls around
+A native call's jail (`noria.jail`) runs one call and ends. A service needs the same walls around
 long-lived processes: it starts several commands, accepts connections, and must stand still for each copy. The
 *worker* is the first process in the jail, and obeys the node's *orders* on a socket. Each command runs below
 a *keeper*, a process that adopts the command's orphans.

@@ -6,7 +6,7 @@ import os
 from contextlib import suppress
 
 from noria.hosting.services.jail.processes import Status, all_processes, descendants, status_of
-from noria.native.jail.usage import Meter
+from noria.jail.usage import Meter
 
 _Reading = dict[tuple[int, int], Status]
 

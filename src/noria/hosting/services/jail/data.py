@@ -37,7 +37,7 @@ from noria.hosting.services.jail.walk import WalkedPath, printable, walk
 from noria.hosting.services.jail.writer import TreeWriter
 from noria.hosting.state import STATE_BYTES_MAX, removal, state_of
 from noria.hosting.version import CHUNK_BYTES, FILES, Read
-from noria.native.jail.process import hand_over, remove_folder
+from noria.jail.process import hand_over, remove_folder
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.errors import Error
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, Entry, Folder, InvalidFolder

@@ -9,12 +9,12 @@ from typing import Final
 
 from noria.hosting.services.jail import processes, worker
 from noria.hosting.services.settings import SENT_PACKAGES
-from noria.native.jail import copies, declared, folder, tracer
-from noria.native.jail import worker as native_worker
-from noria.native.jail.mounts.venv import venv_layout
-from noria.native.jail.mounts.view import VENV, Python, site_folder
-from noria.native.jail.process import ServiceJailOptions
-from noria.native.jail.worker import HOME, OWN
+from noria.jail import copies, declared, folder, tracer
+from noria.jail import worker as native_worker
+from noria.jail.mounts.venv import venv_layout
+from noria.jail.mounts.view import VENV, Python, site_folder
+from noria.jail.process import ServiceJailOptions
+from noria.jail.worker import HOME, OWN
 
 VARIABLES: Final = {
     "VIRTUAL_ENV": VENV,

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.native.jail.leases import read_lease
+from noria.jail.leases import read_lease
 from noria.primitives.system.storage import file_system_of
 from noria.work.units.ids import BlobId
 

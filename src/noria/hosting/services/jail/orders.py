@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.hosting.services.jail.worker import CONNECT, PACKET, PORTS, PORTS_MAX
-from noria.native.jail.process import JailBroken
+from noria.jail.process import JailBroken
 
 PACKET_BYTES_MAX: Final = PACKET.size + 2 * PORTS_MAX
 _CLOSE_ON_EXEC: Final = 0x40000000

@@ -26,14 +26,14 @@ from noria.hosting.services.jail.fleeting import fleeting_files
 from noria.hosting.services.jail.orders import JailWorkerAnswer, JailWorkerClient
 from noria.hosting.services.jail.output import JailOutputReader
 from noria.hosting.services.settings import ServiceSettings
-from noria.native.calls import Call
-from noria.native.connections.policy import ConnectionPolicy
-from noria.native.connections.relay import JailRelay
-from noria.native.connections.traffic import TrafficReport
-from noria.native.jail.cores import claim_cores
-from noria.native.jail.mounts.view import DATA, SCRATCH, View
-from noria.native.jail.process import DEATH_SECONDS, Jail, JailBroken, hand_over, remove_folder
-from noria.native.jail.watch import Storage, Watch
+from noria.jail.connections.policy import ConnectionPolicy
+from noria.jail.connections.relay import JailRelay
+from noria.jail.connections.traffic import TrafficReport
+from noria.jail.cores import claim_cores
+from noria.jail.mounts.view import DATA, SCRATCH, View
+from noria.jail.process import DEATH_SECONDS, Jail, JailBroken, hand_over, remove_folder
+from noria.jail.protocol.calls import Call
+from noria.jail.watch import Storage, Watch
 from noria.primitives.system.storage import O_PATH
 
 ANSWER_SECONDS: Final = 60

@@ -40,7 +40,7 @@ from noria.hosting.services.jail.processes import (
     listening_ports,
     resting_threads,
 )
-from noria.native.jail.worker import greet
+from noria.jail.worker import greet
 
 PACKET = struct.Struct("<BQq")
 SPAWN, STOP, PORTS, CONNECT, PAUSE, RESUME = range(6)

@@ -21,7 +21,7 @@ from noria.hosting.services.attributes import (
 )
 from noria.hosting.services.jail.walk import printable
 from noria.hosting.version import FILES, Read
-from noria.native.jail.process import hand_over
+from noria.jail.process import hand_over
 from noria.work.files.manifest import Entry
 from noria.work.units.ids import BlobId
 

@@ -11,7 +11,7 @@ from typing import Final
 from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.units import Part, make_part
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.errors import ArchiveTooLarge
 from noria.work.files.source import FolderSource
 from noria.work.units.sealing import CLOSING_PART_BYTES, DATA_BYTES_MAX, JobKey, sealed_part_bytes
 from noria.work.workers import Outcome

@@ -33,8 +33,8 @@ from noria.cluster.miner.service import Fleet
 from noria.cluster.native.offers import place_of
 from noria.cluster.native.trial import trial_run
 from noria.cluster.tickets import TicketStore
-from noria.native.shapes import INSTALL_SECONDS, TRANSFER_SECONDS
-from noria.native.trial import trial_problem
+from noria.jail.protocol.shapes import INSTALL_SECONDS, TRANSFER_SECONDS
+from noria.jail.trial import trial_problem
 from noria.node.devnet import tiles
 from noria.node.services.batch import digest_of
 from noria.node.services.fleet import published_port, tcp_address, ticket_addresses

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import AccountAccess, InsufficientFunds
 from noria.bindings.market.views import has_wages, read_floor_price
 from noria.bindings.sending import TransactionSender
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import MinerRegistry
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.market.miner.capacity import default_capacity, read_declaration

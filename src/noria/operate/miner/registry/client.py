@@ -6,13 +6,13 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.node_errors import NO_METHOD
+from noria.account.providers.rpc_access import CallFailed, RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.bindings.access_json import decode_bytes
 from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.views import read_miner_terms
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.node_errors import NO_METHOD
-from noria.client.providers.rpc_access import CallFailed, RpcAccess
 from noria.execution.contract import Consensus
 from noria.market.standing import MinerStanding, StandingState, read_standing
 from noria.node.services.standing import is_outdated

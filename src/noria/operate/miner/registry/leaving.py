@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import CallReverted
 from noria.bindings.attestation_registry import ATTESTATION_REGISTRY, read_enclave, retire_call
 from noria.bindings.market.views import has_wages, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
 from noria.bindings.sending import send_transaction
 from noria.bindings.views import read_view
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.parameters import unbonding_epochs
 from noria.market.standing import MinerStanding

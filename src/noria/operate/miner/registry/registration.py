@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import AccountAccess
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import HEAD_SECONDS, SEND_SECONDS
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.genesis import possession_message
 from noria.market.miner.capacity import default_capacity as default_capacity

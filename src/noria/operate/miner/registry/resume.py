@@ -6,11 +6,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import AccountAccess, CallReverted, InsufficientFunds
 from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.calls import update_call
 from noria.bindings.market.views import read_miner_terms
-from noria.client.providers.rpc_access import RpcAccess
 from noria.market.miner.pause import PAUSE_FILE
 from noria.market.registry_changes import send_change
 from noria.operate.miner.local_miner import LocalMiner

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
-from noria.client.providers.rpc_access import RpcAccess
 from noria.market.standing import MinerStanding
 from noria.primitives.hexes import parse_data
 from noria.primitives.times import format_duration

@@ -10,11 +10,11 @@ from typing import Any
 
 import msgspec
 
+from noria.account.machines.asking import NAMES_SECONDS, ask_machines
+from noria.account.machines.known import GroupNames
+from noria.account.wallet import open_wallet
 from noria.bindings.access import ChainAccess
 from noria.bindings.members import is_member, read_members
-from noria.client.machines.asking import NAMES_SECONDS, ask_machines
-from noria.client.machines.known import GroupNames
-from noria.client.wallet import open_wallet
 from noria.market.messages import JobActivity, MachineActivity, NativeUse, WaitGroup
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from noria.client.providers.saved_network import GroupNetwork
+from noria.account.providers.saved_network import GroupNetwork
 from noria.market.sponsorship import Sponsor
 from noria.node.group.errors import GroupError, NoAnswer
 from noria.node.group.invitation import GroupKeys, Invitation

@@ -10,10 +10,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import read_retired
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import AccountError, Keystore
 from noria.node.group.errors import GroupError, InvalidInvitation
 from noria.node.group.invitation import GroupKeys, Invitation, new_code, parse_invitation

@@ -12,13 +12,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from noria.account.jobs.search import find_jobs
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import GroupNetwork, forget_network, load_network, save_network
+from noria.account.wallet import wallet_folder
 from noria.bindings.access import ChainAccessError
 from noria.childchain.hub.views import read_child, read_count, read_owed
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import GroupNetwork, forget_network, load_network, save_network
-from noria.client.wallet import wallet_folder
-from noria.client.wallet_jobs import find_jobs
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.operate.miner.folder import ACCOUNT, MineFolder, read_account

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from noria.account.providers.endpoint import Endpoint
 from noria.chain.group.consent import declare_lost, read_lost, withdraw_lost
-from noria.client.providers.endpoint import Endpoint
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.network.group.folder import Member, command_for, running_pid

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from noria.client.providers.endpoint import Endpoint
+from noria.account.providers.endpoint import Endpoint
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
 from noria.node.logs import CRASH_LOG, rotate_crash_log
 from noria.node.storage.data_dir import SPEC_FILE, save_spec

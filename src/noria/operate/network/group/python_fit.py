@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from noria.bindings.access import ChainAccessError
 from noria.client.estimates.quotes import QUOTE_SECONDS, Offer
-from noria.native.client.matchmaking.search import NOT_NATIVE, NativeSearch, NoNativeOffer
-from noria.native.python_versions import OWN_VERSION, how_to_add
+from noria.jail.python_versions import OWN_VERSION, how_to_add
+from noria.native.matchmaking.search import NOT_NATIVE, NativeSearch, NoNativeOffer
 from noria.primitives.formatting import count_of
 
 

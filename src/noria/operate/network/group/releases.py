@@ -8,9 +8,9 @@ from typing import Final
 
 import msgspec
 
+from noria.account.machines.known import recall_names
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.miner_list import read_miner_peers
-from noria.client.machines.known import recall_names
-from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.forks import HANDOVER
 from noria.market.requester.machine_names import machine_name
 from noria.primitives.addresses import checksum_address

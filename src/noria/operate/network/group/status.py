@@ -9,15 +9,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from noria.account.providers.endpoint import Endpoint
+from noria.account.providers.local_network import NoNode, find_networks
+from noria.account.providers.network_access import finality_problem, open_access, open_requester_access
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import GroupNetwork
+from noria.account.wallet import wallet_address
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members, read_retired
 from noria.bindings.miner_list import read_miner_addresses
-from noria.client.providers.endpoint import Endpoint
-from noria.client.providers.local_network import NoNode, find_networks
-from noria.client.providers.network_access import finality_problem, open_access, open_requester_access
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import GroupNetwork
-from noria.client.wallet import wallet_address
 from noria.execution.spec.chain_spec import SpecError
 from noria.node.group.ports import ONE_REACHABLE
 from noria.node.services.conda_settings import conda_channels

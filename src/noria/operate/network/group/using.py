@@ -10,25 +10,25 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from noria.bindings.access import ChainAccessError
-from noria.bindings.members import is_member
-from noria.client.estimates.quotes import ASKED_MAX, read_offers
-from noria.client.funding.sponsors import seek_admission
-from noria.client.job.setup import Connected
-from noria.client.providers.light.access import LightAccess
-from noria.client.providers.light.folder import save_folder
-from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import (
+from noria.account.funding.sponsors import seek_admission
+from noria.account.providers.light.access import LightAccess
+from noria.account.providers.light.folder import save_folder
+from noria.account.providers.rpc_access import RpcAccess
+from noria.account.providers.saved_network import (
     GroupNetwork,
     PublicNetwork,
     SavedNetworkError,
     load_network,
     save_network,
 )
-from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
+from noria.account.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
+from noria.bindings.access import ChainAccessError
+from noria.bindings.members import is_member
+from noria.client.estimates.quotes import ASKED_MAX, read_offers
+from noria.client.job.setup import Connected
 from noria.market.requester.machine_names import machine_name
 from noria.market.sponsorship import Sponsor
-from noria.native.client.matchmaking.search import NativeSearch
+from noria.native.matchmaking.search import NativeSearch
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
 from noria.node.group.invitation import GroupKeys, Invitation
 from noria.node.group.inviter import Inviter

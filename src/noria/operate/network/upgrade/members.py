@@ -13,11 +13,11 @@ from typing import Final, cast
 import msgspec
 
 from noria._core import Engine, NoriaError
+from noria.account.providers.light.folder import peer_of
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccess, ChainAccessError, MinerContact
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
-from noria.client.providers.light.folder import peer_of
-from noria.client.providers.rpc_access import RpcAccess
 from noria.consensus.slots import slot_start_seconds
 from noria.consensus.wire import InvalidMessage
 from noria.execution.consensus_state import GAS_CAP

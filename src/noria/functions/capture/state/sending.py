@@ -1,0 +1,190 @@
+"""The last part of a walk: add the script's state, and the watchers for the state that cannot be foreseen."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Final
+
+from noria.functions.capture.analysis.state import ENVIRONMENT, CodeBehaviour
+from noria.functions.capture.dependencies import bind
+from noria.functions.capture.origins import science_packages
+from noria.functions.capture.state.caches import send_caches
+from noria.functions.capture.state.computed_names import (
+    LABEL,
+    computed_lookups,
+    send_computed_names,
+    send_lazy_attributes,
+)
+from noria.functions.capture.state.initializers import warn_of_seeds
+from noria.functions.capture.state.library_state import send_library_state
+from noria.functions.capture.state.own_packages import loaded_modules, locate_modules, refuse_secrets
+from noria.functions.capture.state.settings import send_arguments, send_dask_arrays, send_loggers
+from noria.functions.capture.state.survey import GUEST, CaptureSummary, is_new
+from noria.functions.capture.versions import compare_versions, without_idle_plotting, words_in
+from noria.functions.results.misses import UnsentState
+from noria.functions.results.tables import own_tables
+from noria.work.carried import state_guest
+
+if TYPE_CHECKING:
+    from noria.functions.capture.graph import FunctionCapture
+
+READERS: Final = (os.environ, os.getenv, os.path.expandvars, os.path.expanduser)
+LOADERS: Final = frozenset({"pickle", "joblib", "pkgutil"})
+"""The modules that import others by the names in their data."""
+Watcher = tuple[object, ...]
+
+
+def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
+    """Add the steps for the state that the code may read. Return the watchers to call, with their arguments.
+
+    `data` is the walk's encoded entry or call.
+    """
+    if not (graph.steps or graph.guest.is_science or graph.caches or graph.has_lookups):
+        # These are plain arguments, which add nothing to what the function's walk has seen.
+        return []
+    count = -1
+    # Sent state can hold further functions, which may read further state. So repeat until none is added.
+    while count < len(graph.sources):
+        count = len(graph.sources)
+        summary = CaptureSummary(graph, data)
+        if graph.guest.own and _searches_packages(summary):
+            _send_whole_packages(graph)
+        if graph.module_values:
+            send_lazy_attributes(summary)
+        if summary.behaviours:
+            send_computed_names(summary)
+        if graph.caches:
+            send_caches(summary)
+        libraries = summary.libraries()
+        # A map encodes its calls late, and they must not see what the script has changed since.
+        if is_new(graph, "libraries", frozenset(libraries), count):
+            send_library_state(summary, libraries)
+    if summary.behaviours:
+        send_arguments(summary)
+    if "entry_points" in summary.names:
+        _warn_of_plugins(summary)
+    if "dask" in libraries:
+        send_dask_arrays(summary)
+    if "logging" in libraries and graph.steps:
+        send_loggers(summary)
+    if graph.options.setup.initializer is not None and not graph.first:
+        warn_of_seeds(summary)
+    if graph.guest.own:
+        locate_modules(graph)
+    if lookups := computed_lookups(summary) if summary.behaviours else set():
+        graph.has_lookups = True
+        graph.texts = graph.texts if graph.first else frozenset(summary.texts)
+    if graph.guest.is_science:
+        _enable_table_results(graph)
+        _note_versions(summary, libraries)
+    is_reading = any(one.uses.reads.behaviours or one.uses.reads.variables for one in graph.sources)
+    return _watchers(summary, lookups) if is_reading or graph.modules_used else []
+
+
+def _note_versions(summary: CaptureSummary, libraries: set[str]) -> None:
+    graph = summary.graph
+    used = libraries | graph.imported | graph.seen.packages
+    if not graph.used_names.isdisjoint(("import_module", "__import__")):
+        used.update(text.partition(".")[0] for text in summary.texts)
+    code = " ".join(source.text for source in summary.sources if source.is_users)
+    words = words_in(code)
+    used |= without_idle_plotting(graph.options.bundle_imports, words)
+    graph.versions = compare_versions(used, graph.options.bundled, words)
+
+
+def _warn_of_plugins(summary: CaptureSummary) -> None:
+    """Warn of the entry points that stay behind, if the code names their group or may compute its name."""
+    from noria.functions.package_metadata import installed_plugins, missing_plugins, package_of
+
+    graph = summary.graph
+    available = {*graph.guest.packages, *graph.guest.own, *sys.stdlib_module_names, "noria"}
+    homes = {one.home.partition(".")[0] for one in summary.sources if "entry_points" in one.uses.all_names}
+    plugins = installed_plugins()
+    asked = [one for one in plugins if one.group in summary.texts]
+    asked = asked or [one for one in plugins if one.group.partition(".")[0] in homes]
+    if missing := [one for one in asked if package_of(one) not in available]:
+        graph.notices[missing_plugins(missing)] = None
+
+
+def _enable_table_results(graph: FunctionCapture) -> None:
+    tables = own_tables(graph.classes)
+    if [name for name in tables if is_new(graph, "table", name)]:
+        graph.add_call("results", "", GUEST(state_guest.return_tables), list(tables.items()))
+
+
+def _searches_packages(summary: CaptureSummary) -> bool:
+    """Whether the code may reach any part of the user's named packages, so that they must be sent whole."""
+    is_loading = not LOADERS.isdisjoint(summary.names)
+    return summary.graph.searches_packages or is_loading or bool(computed_lookups(summary))
+
+
+def _send_whole_packages(graph: FunctionCapture) -> None:
+    graph.lenient = False
+    first = len(graph.steps)
+    for module in loaded_modules(graph.guest):
+        graph.user_module(module.__name__, LABEL)
+        for name in sorted(name for name in vars(module) if name != "__doc__"):
+            graph.may_lock = True
+            bind(graph, vars(module), module.__name__, name, LABEL)
+    graph.may_lock = False
+    graph.drain()
+    graph.complete_modules()
+    refuse_secrets(graph, first)
+
+
+def _watchers(summary: CaptureSummary, lookups: set[CodeBehaviour]) -> list[Watcher]:
+    """Return the watchers that this walk needs and that no earlier walk has added."""
+    graph = summary.graph
+    found = list[Watcher]()
+    behaviours = {each for source in graph.sources for each in source.uses.reads.behaviours}
+    given = [name for name, _ in graph.options.setup.env]
+    if _may_miss_variable(summary, behaviours, given) and is_new(graph, "environment"):
+        found.append((GUEST(state_guest.watch_environment), given))
+    may_parse = not behaviours.isdisjoint(
+        (CodeBehaviour.ARGUMENTS, CodeBehaviour.PARSES, CodeBehaviour.MAY_PARSE)
+    )
+    if may_parse and len(sys.argv) > 1 and ("arguments",) not in graph.carried and is_new(graph, "parser"):
+        found.append((GUEST(state_guest.watch_arguments),))
+    # A miss that nothing catches arrives as the call's error, without a watcher.
+    if CodeBehaviour.LISTING in lookups or (lookups and CodeBehaviour.CATCHES in behaviours):
+        names = sorted(name for name in graph.module_steps if name in sys.modules)
+        if modules := [name for name in names if is_new(graph, "watched", name)]:
+            found.append((GUEST(state_guest.watch_names), modules))
+    if found and is_new(graph, "report"):
+        found.insert(0, (GUEST(state_guest.report),))
+    return found
+
+
+def _may_miss_variable(summary: CaptureSummary, behaviours: set[CodeBehaviour], given: list[str]) -> bool:
+    graph = summary.graph
+    named = (name for source in graph.sources for name in source.uses.reads.variables)
+    if CodeBehaviour.ANY_VARIABLE in behaviours or any(
+        name in os.environ and name not in given for name in named
+    ):
+        return True
+    # The code may know a reader under another name.
+    return any(id(reader) in graph.numbers for reader in READERS) and ENVIRONMENT.isdisjoint(summary.names)
+
+
+def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> UnsentState:
+    """Return what the client must remember of a unit's finished walks to judge its misses."""
+    walks = [function, *(walk for walk in arguments if walk.steps or walk.refusals)]
+    is_watched = any(("environment",) in walk.carried for walk in walks)
+    given = [name for name, _ in function.options.setup.env]
+    return UnsentState(
+        frozenset(os.environ).difference(given) if is_watched else frozenset(),
+        bool(given),
+        [(walk.bound, walk.module_steps, walk.refusals) for walk in walks],
+        {
+            one.home
+            for walk in walks
+            if walk.has_lookups
+            for one in walk.sources
+            if CodeBehaviour.GLOBAL in one.uses.reads.behaviours
+        },
+        {name: file for walk in walks for file, name in walk.cells.items()},
+        {name for walk in walks for name in science_packages().keys() & walk.module_steps.keys()},
+        whole_packages=function.options.bundled - function.guest.own,
+        versions=function.versions.union(*(walk.versions for walk in arguments)),
+    )

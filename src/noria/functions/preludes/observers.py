@@ -1,0 +1,60 @@
+"""Add the steps that observe a call: those of `changed_globals` and of `gaps`.
+
+They follow the steps of a call's arguments and of its random stream, so they change neither its numbers nor
+its identity in a resume folder.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import lru_cache
+from typing import NamedTuple
+
+from noria.functions.capture import archive
+from noria.functions.captured import STANDARD, Call
+from noria.functions.preludes import changed_globals, gaps
+from noria.work.guest.container import MAX_ARCHIVE_BYTES, Step
+from noria.work.science_guest import layout
+
+
+class _Observation(NamedTuple):
+    """What one unit observes: the globals of `modules`, and the `subjects` of `gaps`."""
+
+    modules: frozenset[str]
+    has_initializer: bool
+    subjects: frozenset[str]
+
+
+def observed(call: Call, subjects: frozenset[str]) -> Call:
+    """Return a call or a group that observes its changeable modules and `subjects`, if it has room."""
+    if not (call.changeable or subjects):
+        return call
+    observation = _Observation(call.changeable, call.setup.initializer is not None, subjects)
+
+    def extended(arguments: bytes, *, installs: bool) -> bytes:
+        return archive.append_steps(
+            arguments, call.code.steps, lambda first: _steps(observation, first, installs=installs)
+        )
+
+    if call.runtime == STANDARD.runtime:
+        last = extended(call.pieces[-1], installs=True)
+    else:
+        tail = layout._parse_tail(call.pieces[-1][:-4])
+        parts = tuple(extended(part, installs=not number) for number, part in enumerate(tail.calls))
+        last = layout.pack_tail(tail._replace(calls=parts))
+    pieces = (*call.pieces[:-1], last)
+    return replace(call, pieces=pieces) if sum(map(len, pieces)) <= MAX_ARCHIVE_BYTES else call
+
+
+@lru_cache(maxsize=64)
+def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[Step, ...]:
+    """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
+    modules, has_initializer, subjects = observation
+    steps: tuple[Step, ...] = ()
+    if modules and installs:
+        steps += changed_globals.installation(first)
+    if modules:
+        steps += changed_globals.watching(first + len(steps), modules, has_initializer)
+    if subjects and installs:
+        steps += gaps.installation(first + len(steps), " ".join(sorted(subjects)))
+    return steps

@@ -1,0 +1,56 @@
+"""Raise the warnings that a result from the sandbox begins with. `science_patches.notices` writes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from noria.functions.results.doubts import CastsDoubt
+from noria.functions.results.gaps import GAP, warning_of_gap
+from noria.primitives.voice import warn
+from noria.work.guest.decoder import MalformedValue
+from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
+
+MISSED: Final = "missed: "
+
+
+class SandboxWarning(CastsDoubt, RuntimeWarning):
+    """The result of a call may differ from the one on your machine. The message names the cause."""
+
+
+def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -> bytes:
+    """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`.
+
+    The watchers of `state_guest` and `globals_guest` each write a list, whose notices go to `on_miss`.
+    """
+    first, data = split_notices(data)
+    second, data = split_notices(data)
+    third, data = split_notices(data)
+    for notice in (*first, *second, *third):
+        if notice.startswith(GAP):
+            if text := warning_of_gap(notice):
+                warn(text, SandboxWarning)
+        elif not notice.startswith(MISSED):
+            warn(notice, SandboxWarning)
+        elif on_miss is not None:
+            on_miss(notice)
+    return data
+
+
+def split_notices(data: bytes) -> tuple[list[str], bytes]:
+    """Return the printable notices before an untrusted encoded value, and that value.
+
+    Raises
+    ------
+    MalformedValue
+        If the notices are too long or too many.
+    """
+    if data[:1] != MARK:
+        return [], data
+    end = 5 + int.from_bytes(data[1:5], "big")
+    if end > min(len(data), 8 * COUNT_MAX * LENGTH_MAX):
+        raise MalformedValue("malformed result: its warnings are too long")
+    texts = data[5:end].decode(errors="replace").split("\0")
+    if len(texts) > COUNT_MAX:
+        raise MalformedValue(f"malformed result: more than {COUNT_MAX} warnings")
+    return ["".join(c if c.isprintable() else " " for c in text[:LENGTH_MAX]) for text in texts], data[end:]

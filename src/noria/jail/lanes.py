@@ -1,0 +1,209 @@
+"""What the thread of one jail has, and how it runs a call there. `machine.py` starts and ends it."""
+
+from __future__ import annotations
+
+import queue
+from collections.abc import Callable, Hashable
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from noria._core import MachineFailure
+from noria.jail import worker
+from noria.jail.connections.call_relay import CallRelay
+from noria.jail.cores import claim_cores
+from noria.jail.driver.support import DriverJail
+from noria.jail.exchange import Exchange, LimitReached
+from noria.jail.gpus.devices import Gpu
+from noria.jail.kills import MemoryKills
+from noria.jail.mounts.view import View
+from noria.jail.process import Jail, JailBroken
+from noria.jail.programs import HOW_TO_ADD
+from noria.jail.protocol.calls import Call
+from noria.jail.protocol.joined import JoinedRun
+from noria.jail.protocol.notes import LARGE_HOME, miss_line
+from noria.jail.protocol.outputs import with_checkpoint
+from noria.jail.restarts import CallRestarts
+from noria.jail.run import Ended, Run
+from noria.jail.salvage.checkpoints import CheckpointKeeper
+from noria.jail.salvage.kept_files import spool_kept_files
+from noria.jail.sent_files import SentFiles
+from noria.jail.watch import Watch
+from noria.work.files.manifest import EMPTY_FOLDER, InvalidFolder
+from noria.work.files.source import FolderSource
+from noria.work.units.receipts import Status
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedCall:
+    """A call with its input and its future, on the way to the thread of its jail."""
+
+    run: Run
+    call: Call
+    payload: memoryview
+    folder: FolderSource | None
+    spool: Path
+    restarts: CallRestarts
+    gpus: list[Gpu]
+    allowed_bytes: int
+    requester: str
+    notes: bytes
+    builds: str
+    driver: DriverJail | None
+    joined: JoinedRun | None
+
+
+@dataclass(eq=False, slots=True)
+class JailThread:
+    """The state of one jail and its thread, which are also called a *lane*.
+
+    `kind` is what calls must have in common to share the jail. `run` is None while the jail is idle.
+    `notes` tell each call's client of the jail's packages.
+    """
+
+    owner: Hashable
+    kind: Hashable
+    call: Call
+    run: Run | None = None
+    orders: queue.SimpleQueue[QueuedCall | None] = field(default_factory=queue.SimpleQueue)
+    cores: list[int] = field(default_factory=list)
+    relay: CallRelay | None = None
+    notes: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class OpenJail:
+    """A lane's started jail, with all that watches it. `on_damage` learns that a sent file has changed."""
+
+    lane: JailThread
+    jail: Jail
+    files: SentFiles
+    watch: Watch
+    kills: MemoryKills
+    view: View
+    storage_bytes: int
+    on_damage: Callable[[], None]
+
+    def run(self, order: QueuedCall) -> tuple[Ended, bool]:
+        """Return a unit's result, and whether its jail can run another."""
+        self._check_command(order.call)
+        joined = order.joined
+        # After an interruption, a unit goes on with the call that was running.
+        self.files.lay_out(joined.folder if joined else order.folder, order.call, order.run.check)
+        if joined is None:
+            return self._run_call(order)
+        while True:
+            ended, is_reusable = self._run_call(replace(order, payload=joined.payload))
+            # If a later call changed a linked file, the calls that had it would have to fail.
+            if not is_reusable or self.files.linked or (following := joined.next_after(ended)) is None:
+                return joined.finish(ended, order.call), is_reusable
+            try:
+                folder = joined.folder_of(following)
+                self.files.lay_out(folder, order.call, order.run.check)
+            except (InvalidFolder, MachineFailure, OSError):
+                # The call meets this trouble again in another unit, where it costs no neighbour's result.
+                return joined.finish(ended, order.call), False
+            joined.advance(ended, following, folder)
+
+    def _check_command(self, call: Call) -> None:
+        jail = self.jail
+        if call.command and not jail.has_program(name := call.command[0]) and not self.view.has_command(name):
+            remedy = "the conda environment lacks it too, so add its package" if call.conda else HOW_TO_ADD
+            raise MachineFailure(f"this machine has no command {name[:100]!r}: {remedy}")
+
+    def _run_call(self, order: QueuedCall) -> tuple[Ended, bool]:
+        """Run a call whose files are laid out."""
+        jail = self.jail
+        files = self.files
+        is_reusable = False
+        try:
+            ended, is_reusable = self._attempt(order)
+        finally:
+            # A call that a limit or an error has ended could still write after the examination.
+            if files.linked and not is_reusable:
+                jail.kill()
+            if damage := files.damage():
+                self.on_damage()
+        if damage:
+            return Ended(Status.FAILED, damage.encode(), ended.log, ended.milliseconds), False
+        return ended, is_reusable
+
+    def _attempt(self, order: QueuedCall) -> tuple[Ended, bool]:
+        call = order.call
+        jail = self.jail
+        files = self.files
+        exchange = Exchange(jail, call, order.restarts.log, files.linked.link)
+        storage_bytes = self.storage_bytes
+        keeper = CheckpointKeeper(jail, call, storage_bytes, files.plan.files) if call.checkpoint else None
+        with keeper or nullcontext():
+            ended, is_reusable = self._exchange(order, exchange)
+            if exchange.has_succeeded or not call.returns_files_on_failure:
+                return ended, is_reusable
+            saved = EMPTY_FOLDER
+            log = ended.log
+            if keeper is not None:
+                is_late = ended.status == Status.OUT_OF_FUEL
+                saved = keeper.salvage(order.spool, exchange, is_out_of_time=is_late) or saved
+                log += keeper.notice
+        if call.keep_on_failure:
+            saved, notice = spool_kept_files(jail, call, exchange, order.spool, saved, storage_bytes)
+            log += notice
+        output = with_checkpoint(ended.status, ended.output, saved) if saved.entries else ended.output
+        return replace(ended, output=output, log=worker.clip(log)), False
+
+    def _exchange(self, order: QueuedCall, exchange: Exchange) -> tuple[Ended, bool]:
+        call = order.call
+        lane = self.lane
+        jail = self.jail
+        watch = self.watch
+        kills = self.kills
+
+        def tick() -> None:
+            order.run.check()
+            exchange.skip_suspension()
+            exchange.check_time()
+            if exchange.is_running:
+                order.run.limit_ends_at = exchange.limit_ends_at
+            if order.joined is not None:
+                order.joined.tick()
+            exchange.look_for_handlers()
+            kills.check_if_due(exchange)
+            watch.check(exchange.spooled_bytes, order.allowed_bytes)
+            # A call can make the watch slow, and that time must not pass for a suspension.
+            exchange.check_time()
+
+        jail.tick = tick
+        exchange.notes += order.notes + lane.notes
+        relaying = lane.relay.serve(exchange, order.run.stopping, order.requester) if lane.relay else None
+        try:
+            with claim_cores(call.cores, lane.cores) as lane.cores, relaying or nullcontext():
+                try:
+                    status, output = exchange.run(order.payload, lane.cores, order.spool)
+                except JailBroken:
+                    # The call's own use of memory may have ended the jail, unless that died while idle.
+                    if exchange.has_begun:
+                        kills.check_scope()
+                    raise
+            kills.check_end(exchange, output)
+        except LimitReached as limit:
+            exchange.read_tails()
+            usage = watch.usage.finish(exchange.used) if exchange.used else watch.usage.interrupt()
+            exchange.notes += usage.line()
+            return Ended(
+                limit.status, limit.reason.encode(), exchange.whole_log, exchange.milliseconds
+            ), False
+        exchange.notes += watch.usage.finish(exchange.used).line()
+        is_reusable = watch.rest()
+        if not is_reusable:
+            exchange.notes += miss_line(LARGE_HOME, [""])
+        has_raised = status == Status.OK and not exchange.has_succeeded
+        ended = Ended(
+            status,
+            output,
+            exchange.whole_log,
+            exchange.milliseconds,
+            has_raised,
+            exchange.catches_sigterm,
+            exchange.has_children,
+        )
+        return ended, is_reusable

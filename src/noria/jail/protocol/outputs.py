@@ -1,0 +1,103 @@
+"""The output of a native call: its stdout and its new files, or why it has failed and its checkpoint."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from noria.jail.folder import DETAILS
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
+from noria.work.errors import MalformedResult
+from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder, InvalidFolder
+from noria.work.files.source import FolderSource
+from noria.work.units.receipts import Status
+
+KEPT: Final = "~kept/"
+"""Goes before the files of ``keep_on_failure``. It sorts after any checkpoint, and so ends their spool."""
+
+
+def pack_output(stdout: bytes | bytearray, files: Folder) -> bytes:
+    """Return the output of a call with status OK."""
+    return b"".join((len(stdout).to_bytes(4, "little"), stdout, files.manifest))
+
+
+def split_output(output: bytes) -> tuple[bytes, Folder]:
+    """Return the stdout and the new files of an untrusted output, or raise `MalformedResult`."""
+    length = int.from_bytes(output[:4], "little")
+    if length > STDOUT_BYTES_MAX:
+        raise MalformedResult(f"a call's stdout has at most {STDOUT_BYTES_MAX:,} bytes, not {length:,}")
+    return output[4 : 4 + length], _parse(output[4 + length :])
+
+
+def split_result(status: Status, output: bytes) -> tuple[bytes, Folder]:
+    """Act like `split_output`, but return the reason and the checkpoint if the status is not OK."""
+    if status == Status.OK:
+        return split_output(output)
+    reason, _, manifest = output.partition(b"\0")
+    return reason, _parse(manifest) if manifest else EMPTY_FOLDER
+
+
+def with_checkpoint(status: Status, output: bytes, checkpoint: Folder) -> bytes:
+    """Add a checkpoint and kept files to the output of a call that has raised or failed otherwise."""
+    if status == Status.OK:
+        return pack_output(split_output(output)[0], checkpoint)
+    return output + b"\0" + checkpoint.manifest
+
+
+def is_checkpoint(files: Folder, call: Call) -> bool:
+    """Return whether a folder holds the call's checkpoint, as a file or as a folder, and nothing else."""
+    paths = [entry.path for entry in files.entries]
+    if not call.checkpoint or not paths or files.chunk_bytes != CHUNK_BYTES:
+        return False
+    return paths == [call.checkpoint] or all(path.startswith(f"{call.checkpoint_path}/") for path in paths)
+
+
+def is_salvage(files: Folder, call: Call) -> bool:
+    """Return whether a folder holds only what a failed call may return: its checkpoint and its kept files."""
+    rest = without_kept(files, call)
+    return is_checkpoint(rest, call) if rest.entries else bool(files.entries)
+
+
+def without_kept(files: Folder, call: Call) -> Folder:
+    """Return a failed call's files without those that its ``keep_on_failure`` has asked for."""
+    if not call.keep_on_failure:
+        return files
+    rest = (one for one in files.entries if not is_kept(one.path, call))
+    return Folder(rest, files.chunk_bytes, bytes_max=FOLDER_BYTES_MAX)
+
+
+def is_kept(path: str, call: Call) -> bool:
+    """Return whether a path in a failed call's manifest is a file of its ``keep_on_failure``."""
+    return path.startswith(KEPT) and not path.endswith("/") and call.keeps(path.removeprefix(KEPT))
+
+
+def has_folder(files: Folder, name: str) -> bool:
+    """Return whether a path is a folder among these files."""
+    return any(entry.path.startswith(f"{name}/") for entry in files.entries)
+
+
+def without_details(entries: Iterable[Entry], name: str) -> list[Entry]:
+    """Return those of the entries that the call sees as its checkpoint `name`."""
+    inside = (entry for entry in entries if f"{entry.path}/".startswith(f"{name}/"))
+    return [entry for entry in inside if entry.path != f"{name}/{DETAILS}"]
+
+
+def _parse(manifest: bytes) -> Folder:
+    # Most calls write no file, and each result is read several times.
+    if manifest == EMPTY_FOLDER.manifest:
+        return EMPTY_FOLDER
+    try:
+        return Folder.parse(manifest, bytes_max=FOLDER_BYTES_MAX)
+    except InvalidFolder as error:
+        raise MalformedResult(f"the list of a call's new files is invalid: {error}") from None
+
+
+def spooled(folder: Folder, spool: Path) -> FolderSource:
+    """Return the source of a folder whose distinct chunks lie in `spool`, in the order of their first use."""
+    places = {}
+    offset = 0
+    for chunk, size in folder.chunks.items():
+        places[chunk] = spool, offset
+        offset += size
+    return FolderSource(folder, places)

@@ -1,0 +1,294 @@
+"""Takes the checkpoint of a failed call from its jail.
+
+Of a file, the node keeps a copy of the last complete version while the call runs. A folder is taken as the
+call leaves it. Both outlast any end of the call, so it needs no signal and no time beyond its limit.
+"""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import shutil
+import stat
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final, Self
+
+from noria._core import MachineFailure
+from noria.jail.copies import Placement
+from noria.jail.exchange import Exchange
+from noria.jail.leases import read_lease
+from noria.jail.process import Jail, remove_folder
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, Call
+from noria.jail.protocol.notes import DROPPED, miss_line
+from noria.jail.salvage.leftovers import (
+    UnusableCheckpoint,
+    left_tree,
+    lost_files,
+    read_chunks,
+    reason_of,
+    spool_files,
+    spool_folder,
+)
+from noria.jail.salvage.versions import CheckpointVersion, CheckpointWatcher
+from noria.jail.worker import IN_PLACE
+from noria.primitives.system.storage import O_PATH
+from noria.work.files.manifest import CHUNK_BYTES, Folder
+
+COPIES: Final = "checkpoints"
+"""The folder of the copies, beside a jail's scratch folders."""
+STORAGE_SHARE: Final = 5
+"""A checkpoint may be on the disk five times: as given, current and new file, and in two copies."""
+POLL_SECONDS: Final = 0.05
+PAUSE_FACTOR: Final = 20
+"""The pause after a copy is this many times as long as the copy."""
+CONFIRM_SECONDS: Final = 30.0
+"""A call that runs on for this long after it has closed the file has not died of that write."""
+LAST_SECONDS: Final = 0.5
+"""The same for a call that reaches its time limit."""
+UNCONFIRMED: Final = "it may be half-written: save under another name, and then rename the file"
+
+
+class CheckpointKeeper:
+    """Keeps the last complete version of a running call's checkpoint, for the case that the call fails.
+
+    It gives the call a writable copy of its checkpoint file, and follows that for the duration of a ``with``.
+    A closed version is copied to *candidate*, and becomes *complete* once it is confirmed.
+
+    The worker copies a checkpoint folder. Unless the header declares one, the end of the call shows which of
+    the two it has made.
+
+    Attributes
+    ----------
+    notice
+        After `salvage`: lines for the log on what gets lost, and on a copy that may be partial.
+
+    Raises
+    ------
+    MachineFailure, OSError
+        If this machine cannot follow the file.
+    """
+
+    def __init__(self, jail: Jail, call: Call, storage_bytes: int, sent: Mapping[str, Placement]) -> None:
+        self._jail = jail
+        self._sent = sent
+        self._work = jail.work.joinpath(*jail.layout.steps)
+        self._name = call.checkpoint_path
+        self._is_folder = call.checkpoint.endswith("/")
+        self.notice = b""
+        self._bytes_max = min(FOLDER_BYTES_MAX, storage_bytes // STORAGE_SHARE)
+        self._copies = jail.folder / COPIES
+        self._candidate = self._copies / "candidate"
+        self._complete = self._copies / "complete"
+        self._in_candidate: CheckpointVersion | None = None
+        self._in_complete: CheckpointVersion | None = None
+        self._problem = UNCONFIRMED
+        self._ending = threading.Event()
+        self._thread = threading.Thread(target=self._follow, name="noria-checkpoint", daemon=True)
+        self._copies.mkdir(0o700)
+        self._owner = jail.work.stat()
+        with self._reached(is_made=True) as path:
+            if self._is_folder:
+                self._make_folder(path)
+            else:
+                self._try_lease()
+                self._restore(jail.files / self._name, path)
+            self._versions = CheckpointWatcher(path.name, jail.folder / "home")
+            try:
+                self._versions.follow(path)
+            except OSError:
+                self._versions.close()
+                raise
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop()
+        self._versions.close()
+        remove_folder(self._copies)
+
+    def salvage(self, spool: Path, exchange: Exchange, *, is_out_of_time: bool) -> Folder | None:
+        """Kill the jail of a failed call. Put its last complete checkpoint, if that is new, in `spool`."""
+        self._stop()
+        if exchange.is_signalled and exchange.has_exited:
+            # The call has chosen when to end, so its last write needs no further proof.
+            self._update(0)
+        else:
+            self._update(LAST_SECONDS if is_out_of_time else CONFIRM_SECONDS)
+        try:
+            tree = left_tree(self._jail, exchange)
+        except (UnusableCheckpoint, OSError) as error:
+            # Any file may be lost.
+            self.notice += miss_line(DROPPED, ["", "*"])
+            return self._salvage_file(spool, {}, reason_of(error))
+        drafts = [posixpath.join(posixpath.dirname(self._name), each) for each in self._versions.drafts]
+        new = {name: status for name, status in tree.items() if not self._is_as_sent(name, status)}
+        self.notice += miss_line(DROPPED, ["", *lost_files(new, self._name, drafts)])
+        if self._name not in tree or not stat.S_ISDIR(tree[self._name].st_mode):
+            return self._salvage_file(spool, tree, "it is not a folder any more")
+        try:
+            return spool_folder(self._work, tree, self._name, spool, self._bytes_max)
+        except (UnusableCheckpoint, OSError) as error:
+            self._refuse(reason_of(error))
+            return None
+
+    def _is_as_sent(self, name: str, status: os.stat_result) -> bool:
+        if (placement := self._sent.get(name)) is None:
+            return False
+        source = (self._jail.files / name).stat()
+        time_ns = source.st_mtime_ns if placement.time_ns is None else placement.time_ns
+        # The disk may keep only seconds.
+        return status.st_size == source.st_size and status.st_mtime_ns in (time_ns, time_ns - time_ns % 10**9)
+
+    def _salvage_file(self, spool: Path, tree: Mapping[str, os.stat_result], no_folder: str) -> Folder | None:
+        """Spool the last complete file. `no_folder` says why a declared folder does not return."""
+        if self._is_folder:
+            self._refuse(no_folder)
+            return None
+        latest = self._versions.update()
+        self._promote()
+        self._problem = UNCONFIRMED
+        is_link = self._name in tree and stat.S_ISLNK(tree[self._name].st_mode)
+        if is_link or (latest is not None and latest.is_complete):
+            self._copy_latest(is_abandoned=bool)
+            self._promote()
+        if self._versions.latest is not self._in_complete:
+            self._refuse(self._problem)
+        if self._in_complete is None:
+            return None
+        if not self._in_complete.is_renamed:
+            self.notice += f"\n{IN_PLACE}\n".encode()
+        return spool_files({self._name: read_chunks(self._complete)}, spool)
+
+    def _refuse(self, reason: str) -> None:
+        self.notice += f"\nnoria: the last {self._name!r} is dropped, because {reason}\n".encode(
+            errors="replace"
+        )
+
+    @contextmanager
+    def _reached(self, *, is_made: bool = False) -> Iterator[Path]:
+        """Yield a path to the checkpoint on which the call cannot replace a folder with a link.
+
+        `is_made` creates the folders above the checkpoint, so that its first write is seen.
+        """
+        *folders, last = self._jail.layout.place_of(self._name).split("/")
+        place = self._jail.work
+        with ExitStack() as stack:
+            for name in folders:
+                if is_made:
+                    self._make_folder(place / name)
+                handle = os.open(place / name, O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
+                stack.callback(os.close, handle)
+                place = Path(f"/proc/self/fd/{handle}")
+            yield place / last
+
+    def _make_folder(self, path: Path) -> None:
+        path.mkdir()
+        handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            os.fchown(handle, self._owner.st_uid, self._owner.st_gid)
+            os.fchmod(handle, 0o755)
+        finally:
+            os.close(handle)
+
+    def _try_lease(self) -> None:
+        self._candidate.touch()
+        os.chown(self._candidate, self._owner.st_uid, -1)
+        try:
+            with _leased(self._candidate):
+                pass
+        except BlockingIOError:
+            pass  # Another thread has forked while the file was open.
+        except OSError as error:
+            raise MachineFailure(
+                "this machine's disk has no file leases, which checkpoints need: use a local disk"
+            ) from error
+
+    def _restore(self, given: Path, path: Path) -> None:
+        if given.is_file():
+            with given.open("rb") as source, path.open("xb") as target:
+                os.fchown(target.fileno(), self._owner.st_uid, self._owner.st_gid)
+                shutil.copyfileobj(source, target, CHUNK_BYTES)
+
+    def _stop(self) -> None:
+        self._ending.set()
+        self._thread.join()
+
+    def _follow(self) -> None:
+        due = 0.0
+        while not self._ending.wait(POLL_SECONDS):
+            self._update(CONFIRM_SECONDS)
+            latest = self._versions.latest
+            if latest is not None and latest.is_closed and (began := time.monotonic()) >= due:
+                self._copy_latest(self._ending.is_set)
+                due = began + PAUSE_FACTOR * (time.monotonic() - began)
+
+    def _update(self, confirm_seconds: float) -> None:
+        # The call may have removed a folder above the file, and may make it again.
+        with suppress(OSError), self._reached() as path:
+            self._versions.follow(path)
+        latest = self._versions.update()
+        if latest is not None and time.monotonic() - latest.closed_at >= confirm_seconds:
+            latest.confirm()
+        self._promote()
+
+    def _promote(self) -> None:
+        if self._in_candidate is not None and self._in_candidate.is_complete:
+            self._candidate.replace(self._complete)
+            self._in_complete = self._in_candidate
+            self._in_candidate = None
+
+    def _copy_latest(self, is_abandoned: Callable[[], bool]) -> None:
+        version = self._versions.latest
+        if version in (self._in_candidate, self._in_complete):
+            return
+        try:
+            with self._reached() as path, _leased(path) as source:
+                if self._versions.update() is version:
+                    self._in_candidate = None
+                    self._copy(source, is_abandoned)
+                    self._in_candidate = version
+        except (UnusableCheckpoint, OSError) as error:
+            self._problem = reason_of(error)
+
+    def _copy(self, source: int, is_abandoned: Callable[[], bool]) -> None:
+        before = os.fstat(source)
+        if not 0 < before.st_size <= self._bytes_max:
+            raise UnusableCheckpoint(
+                f"it has {before.st_size:,} bytes, and this machine takes 1 to {self._bytes_max:,}"
+            )
+        with self._candidate.open("wb") as target:
+            for at in range(0, before.st_size, CHUNK_BYTES):
+                if is_abandoned():
+                    raise UnusableCheckpoint(UNCONFIRMED)
+                target.write(os.pread(source, CHUNK_BYTES, at))
+        after = os.fstat(source)
+        # The kernel breaks a lease for which a writer has waited too long.
+        if (after.st_size, after.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
+            raise UnusableCheckpoint(UNCONFIRMED)
+
+
+@contextmanager
+def _leased(path: Path) -> Iterator[int]:
+    """Open a regular file that no process has opened or mapped for writing, and hold new writers back.
+
+    The call controls the name, so no link is followed, and nothing but a regular file is opened.
+    """
+    handle = os.open(path, O_PATH | os.O_NOFOLLOW)
+    try:
+        found = os.fstat(handle)
+        if not stat.S_ISREG(found.st_mode) or found.st_nlink > 1:
+            raise UnusableCheckpoint("it is a link or no regular file: rename the real file instead")
+        descriptor = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
+    finally:
+        os.close(handle)
+    try:
+        with read_lease(descriptor):
+            yield descriptor
+    finally:
+        os.close(descriptor)

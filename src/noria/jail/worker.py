@@ -1,0 +1,812 @@
+"""The first process of a jail. It starts each call, ends its processes, and sends what it has made.
+
+This script runs under any Python from 3.11, with only the standard library. A Python call runs in the
+*runner*, a child that keeps its imports and is stopped between calls. No call can signal or read the worker,
+and all processes die with it.
+
+A frame is ``kind u8 ‖ length u32 ‖ data``. The node sends ORDER and the payload. The worker answers
+``LINKS? STARTED (STDOUT | LOG | SIGNALLED)* USED? ENDED (FILE CHUNK*)* DONE``. After LINKS, it waits for one
+byte from the node.
+"""
+
+from __future__ import annotations
+
+import atexit
+import ctypes
+import gc
+import importlib
+import io
+import json
+import os
+import posix
+import re
+import resource
+import select
+import signal
+import site
+import socket
+import stat
+import struct
+import sys
+import threading
+import time
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, suppress
+from functools import lru_cache
+from itertools import islice
+from typing import Any, NoReturn
+
+FOLDER_MODULE = "noria_folder"
+"""The name of `folder` beside this script. The runner inherits it, so it must hide no module of a call."""
+TRACER_MODULE = "noria_tracer"
+IS_TRACED = os.path.exists(f"/noria/{TRACER_MODULE}.py")
+"""Only a jail whose calls ask for a tracer has that module."""
+if __package__:
+    from noria.jail import copies, folder, tracer
+else:
+    sys.path.append(os.path.dirname(__file__))
+    folder = importlib.import_module(FOLDER_MODULE)
+    copies = sys.modules[folder.COPIES_MODULE]
+    if IS_TRACED:
+        tracer = importlib.import_module(TRACER_MODULE)
+    sys.path.pop()
+
+FRAME = struct.Struct("<BI")
+SUSPENSION_SECONDS = 1.0
+"""A wait for a fraction of a second that lasts longer than this shows that the process was suspended."""
+ORDER, STARTED, STDOUT, LOG, ENDED, FILE, CHUNK, DONE, SIGNALLED, USED, LINKS = range(11)
+USAGE = struct.Struct("<QQQ")
+"""USED holds the processor's microseconds for all calls so far, and the two sizes of `ProcessLedger`."""
+FRAME_BYTES_MAX = 1 << 20
+SHORT_BYTES = 16 << 10
+"""Copying this much takes less time than waking another process."""
+LOG_BYTES_MAX = 64 << 10
+LOG_SECONDS = 0.05
+PIPE_BYTES_MAX = 1 << 20
+"""A pipe holds this much if the machine's pages have 64 KiB, or if a call has enlarged it."""
+SUCCEEDED, RAISED = "succeeded", "raised"
+"""ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
+UNFIT = "unfit "
+"""ENDED may also hold this, and then why the outputs of a call that has succeeded cannot return."""
+HOME, OWN = "/.home", "/noria"
+REPORTS = "/noria/reports"
+"""A named pipe for the lines that a call's bootstrap adds to the log. It keeps them apart from the prints."""
+REPORT_START, QUOTE = b"noria: ", b"\0"
+"""Each report begins with the first. A printed line that does so too gets the second before it."""
+IN_PLACE = "noria: checkpoint written in place"
+LOST = "noria: incomplete files: "
+"""Begins a line at the end of a log if a file does not return, or something was ended before its time."""
+GONE = "noria: looked for inputs "
+"""Begins a line with `WorkingFolder.notes`, in the form of `bootstrap.lookups`. Only the worker sees what
+other programs remove."""
+GONE_BYTES_MAX = 6 << 10
+"""The end of a long log must also hold the call's own report."""
+RUNNER = "--runner"
+GRACE_SECONDS = 1.0
+"""How long a call's last tasks and processes may take to end. Helpers of libraries end with their pipes."""
+SCRATCH_FOLDERS_MAX = 200
+CACHES = re.compile(r"^\.|^tmp[a-z\d]\w{7}\b|cache|[-_]noria$|\.lock$|^(joblib_|blender_|quit\.blend)")
+"""The names of what libraries leave in scratch space. The jail's user is ``noria``."""
+SECCOMP = {"x86_64": 317, "aarch64": 277}
+"""The number of that system call on each processor."""
+NEW_LISTENER = 8
+LISTENING_FILTER, DENYING_FILTER = "listening.bpf", "denying.bpf"
+TRACING_FILTER, CALLS_FILTER = "tracing.bpf", "calls.bpf"
+"""The files of a jail with a tracer. Its worker keeps ``ptrace``, which the second denies to each call."""
+SOCKET_COUNT = "socket-count"
+"""Only a jail with a list of destinations has this file. It holds the number of listed ports."""
+_SET_MODE_FILTER = 1
+_SET_SECCOMP, _MODE_FILTER = 22, 2
+_GAP = b"\n[...]\n"
+_SET_DUMPABLE = 4
+_SI_USER = 0
+_RESET_PEAK = b"5"
+_CHILD_FAULTS_FIELD = 8
+
+
+def clip(log: bytes) -> bytes:
+    """Return a log, or its start and its end if it is too long."""
+    half = LOG_BYTES_MAX // 2
+    return log if len(log) <= LOG_BYTES_MAX else log[:half] + _GAP + log[len(_GAP) - half :]
+
+
+class Quoter:
+    """Quotes the lines of a stream that begin like a report, so that the client takes them for text."""
+
+    def __init__(self) -> None:
+        self.tail = b"\n"
+        """The last byte that has left, and then the start of a line that may still need the quote."""
+
+    def quote(self, data: bytes, *, is_last: bool = False) -> bytes:
+        """Take the stream's next bytes, and return those that can leave."""
+        text = (self.tail + data).replace(b"\n" + REPORT_START, b"\n" + QUOTE + REPORT_START)
+        end = text.rfind(b"\n") + 1
+        if is_last or not end or not REPORT_START.startswith(text[end:]):
+            end = len(text)
+        self.tail = text[end - 1 :]
+        return text[1:end]
+
+
+def framed(kind: int, data: bytes) -> bytes:
+    """Return one frame."""
+    return FRAME.pack(kind, len(data)) + data
+
+
+def send(channel: socket.socket, kind: int, data: bytes = b"") -> None:
+    """Send one frame."""
+    channel.sendall(framed(kind, data))
+
+
+def receive(channel: socket.socket, length: int) -> bytes:
+    """Return exactly `length` bytes, or raise `EOFError`."""
+    data = b""
+    while len(data) < length:
+        if not (more := channel.recv(length - len(data), socket.MSG_WAITALL)):
+            raise EOFError
+        data += more
+    return data
+
+
+@lru_cache(1)
+def gone_line(notes: tuple[str, ...]) -> bytes:
+    """Return the line with the notes of the working folder, if there are any. Most calls have the same."""
+    if not notes:
+        return b""
+    import base64
+    import zlib
+
+    kept = list(map(os.fsencode, notes))
+    while len(line := base64.b64encode(zlib.compress(b"\0".join(kept)))) > GONE_BYTES_MAX:
+        del kept[len(kept) // 2 :]
+        if notes[0] == copies.ORDINARY:
+            kept[:2] = copies.ORDINARY.encode(), copies.CUT.encode()
+    return f"\n{GONE}{line.decode()}\n".encode()
+
+
+def escaped(path: str) -> bytes:
+    """Return the name under which a new file travels."""
+    return os.fsencode(folder.escaped(path))
+
+
+def open_files(process: str) -> Iterator[tuple[int, str]]:
+    """Yield the descriptors and names of the files in the working folder that a process may write to."""
+    with suppress(OSError):
+        top = os.readlink(folder.TOP) + "/"
+        # In the runner, `os.listdir` is watched, which takes longer than the listing.
+        for number in posix.listdir(f"/proc/{process}/fd"):
+            with suppress(OSError):
+                path = os.readlink(link := f"/proc/{process}/fd/{number}")
+                if path.startswith(top) and os.lstat(link).st_mode & stat.S_IWUSR and os.path.isfile(path):
+                    yield int(number), os.path.relpath(path, os.path.realpath(folder.WORK))
+
+
+def scratch_files(mounts: Collection[str]) -> Iterator[tuple[str, int, int]]:
+    """Yield the path, size and time of each file outside the working folder that may be a result.
+
+    Temporary files and folders do not count. Only their owner may read those of `tempfile` and its like.
+    """
+    pending = [HOME, "/dev/shm", "/tmp"]
+    for current in islice(pending, SCRATCH_FOLDERS_MAX):
+        with suppress(OSError), os.scandir(current) as entries:
+            for entry in islice(entries, SCRATCH_FOLDERS_MAX):
+                found = entry.stat(follow_symlinks=False)
+                is_mount = current == "/tmp" and entry.name in mounts
+                if is_mount or CACHES.search(entry.name) or not found.st_mode & stat.S_IRGRP:
+                    continue
+                if stat.S_ISDIR(found.st_mode):
+                    pending.append(entry.path)
+                elif stat.S_ISREG(found.st_mode) and found.st_size:
+                    yield entry.path, found.st_size, found.st_mtime_ns
+
+
+def other_processes() -> dict[int, str]:
+    """Return the names of the living processes beside the worker."""
+    found = {}
+    for process in {int(name) for name in os.listdir("/proc") if name.isdigit()} - {1}:
+        with suppress(OSError), open(f"/proc/{process}/stat", "rb") as status:
+            name, _, state = status.read().partition(b"(")[2].rpartition(b") ")
+            with open(f"/proc/{process}/cmdline", "rb") as words:
+                # The tracker of `multiprocessing` or of loky writes no files.
+                if state[:1] not in b"ZX" and b"resource_tracker" not in words.read(4096):
+                    found[process] = os.fsdecode(name)
+    return found
+
+
+def unfinished_work(earlier: Collection[threading.Thread]) -> str:
+    """Describe a task or a new thread of the user's that still runs, although nothing waits for it."""
+    queues = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", {})
+    libraries = ("<frozen", "/packages/", f"{sys.base_prefix}/lib")
+    for thread in threading.enumerate()[1:]:
+        stack = {}
+        # Python 3.11 deadlocks if a collection frees a `threading.local` during this look-up.
+        is_collecting = gc.isenabled()
+        gc.disable()
+        frame = sys._current_frames().get(thread.ident or 0)
+        if is_collecting:
+            gc.enable()
+        while frame is not None:
+            stack[frame.f_code.co_qualname] = frame
+            frame = frame.f_back
+        collector = stack.get("Pool._handle_results")
+        is_queued = thread in queues and not queues[thread].empty()
+        if is_queued or "_WorkItem.run" in stack or (collector and collector.f_locals.get("cache")):
+            return "a task of a pool"
+        codes = [getattr(getattr(thread, "_target", None), "__code__", None)]
+        codes += [one.f_code for one in stack.values()]
+        own = [code.co_name for code in codes if code and not code.co_filename.startswith(libraries)]
+        if own and thread.daemon and thread not in earlier and "Queue.get" not in stack:
+            return f"the daemon thread {own[0][:60]!r}"
+    return ""
+
+
+def wind_up(earlier: Collection[threading.Thread]) -> bool:
+    """End like a script if the call has left a thread, a process or an open file, and return whether it has.
+
+    The runner cannot serve another call then: a log handler, for example, would write to a deleted file.
+    `earlier` are the threads from before the call.
+    """
+    idle = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", ())
+    has_thread = any(not (one.daemon or one in idle) for one in threading.enumerate()[1:])
+    waits = has_thread or not all(folder.is_unedited_database(number) for number, _ in open_files("self"))
+    if waits:
+        vars(threading)["_shutdown"]()
+    end = time.monotonic() + GRACE_SECONDS
+    while (unfinished := unfinished_work(earlier)) and time.monotonic() < end:
+        time.sleep(0.005)
+    if unfinished:
+        with open(REPORTS, "w", encoding="utf-8") as reports:
+            reports.write(f"\n{LOST}{unfinished} still ran, and was ended: wait for it in the call\n")
+    children: set[Any] = getattr(sys.modules.get("multiprocessing.process"), "_children", set())
+    if not (waits or unfinished or children):
+        return False
+    # `multiprocessing` would end these silently, or wait without a limit. The worker ends them.
+    children -= {child for child in children if child.daemon or not waits}
+    atexit._run_exitfuncs()
+    numbers, files = dict(open_files("self")), []
+    for one in gc.get_objects():
+        with suppress(Exception):
+            if issubclass(type(one), io.IOBase) and one.fileno() in numbers:
+                files.append(one)
+    # Each layer writes to the next: text, compression, buffer, descriptor.
+    layers: dict[type, int] = {io.TextIOWrapper: 0, io.BufferedWriter: 2, io.BufferedRandom: 2, io.FileIO: 3}
+    for file in sorted(files, key=lambda file: layers.get(type(file), 1)):
+        file.close()
+    return True
+
+
+def take_outer_sigterm() -> bool:
+    """Return whether a process outside the jail has sent the worker SIGTERM since the last time.
+
+    Such a sender has no number here, and no call can forge a signal with the code of `kill`.
+    """
+    found = signal.sigtimedwait([signal.SIGTERM], 0)  # type: ignore[attr-defined, unused-ignore]
+    return found is not None and found.si_code == _SI_USER and found.si_pid == 0
+
+
+def cpu_count() -> int:
+    """Return the call's cores, as `os.cpu_count` does from Python 3.13 on."""
+    count = os.environ.get("PYTHON_CPU_COUNT", "")
+    if count.isdecimal() and int(count):
+        return int(count)
+    return len(os.sched_getaffinity(0))  # type: ignore[attr-defined, unused-ignore]
+
+
+def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None:
+    """Be the runner: answer each payload with its stdout on `pipe`, and then with one byte on `channel`."""
+    runner = os.getpid()
+    sys.path.append(f"{OWN}/kit.zip")
+    os.environ["PYTHONPATH"] = ":".join([sys.path[-1], *packages])
+    site.setquit()
+    known = len(sys.path)
+    for package in packages:
+        site.addsitedir(package)
+    # A .pth file may add a folder by its name outside the jail. A search there would count as a missed file.
+    sys.path[known:] = [one for one in sys.path[known:] if not os.path.isabs(one) or os.path.exists(one)]
+    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    kit = importlib.import_module("noria_kit")
+    if not hasattr(kit, "REPORTS_APART"):
+        # The bootstrap of release 0.7.0 prints its reports, so nothing that it prints may be quoted.
+        with open(REPORTS, "wb") as reports:
+            os.dup2(reports.fileno(), 1)
+            os.dup2(reports.fileno(), 2)
+    flush = ctypes.CDLL(None).fflush
+    streams = sys.stdout, sys.stderr
+    if sys.version_info < (3, 13):
+        cpu_count.__module__ = "os"
+        os.cpu_count = cpu_count
+    with open(pipe, "wb") as stream:
+        while True:
+            length = int.from_bytes(receive(channel, 8), "little")
+            os.chdir(folder.WORK)
+            threads = threading.enumerate()
+            stdout, has_succeeded = kit.main(receive(channel, length))
+            is_spent = os.getpid() == runner and wind_up(threads)
+            for printed in sys.stdout, sys.stderr, *streams:
+                with suppress(Exception):
+                    printed.flush()
+            sys.stdout, sys.stderr = streams
+            flush(None)
+            if os.getpid() != runner:
+                return
+            if process := sys.modules.get("multiprocessing.process"):
+                # It remembers a folder in /tmp, which the next call will not find.
+                process.current_process()._config.pop("tempdir", None)
+            stream.write(stdout)
+            stream.flush()
+            del stdout
+            channel.sendall(bytes([has_succeeded | is_spent << 1]))
+
+
+def read_record(path: str) -> bytes:
+    """Read a file of ``/proc``, with less than half the system calls of a file object."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        # The allocator would map and unmap a large buffer each time. Only a long list of groups needs one.
+        data = os.read(descriptor, SHORT_BYTES)
+        return data if len(data) < SHORT_BYTES else data + os.read(descriptor, FRAME_BYTES_MAX)
+    finally:
+        os.close(descriptor)
+
+
+class ProcessLedger:
+    """Collects the kernel's records of a call's processes, which miss no spike and no short process.
+
+    The kernel can reset the peak of a runner, but not that of the children which the runner has collected.
+    So the call's largest process had `peak_bytes`, or up to `hidden_bytes` if an older peak hides it.
+    """
+
+    def __init__(self) -> None:
+        self.peak_bytes = self.hidden_bytes = 0
+        self.is_reliable = True
+        self.runner = 0
+        self.runner_seconds = 0.0
+        self.old_peak_bytes = 0
+        self.child_faults = b"0"
+        self.may_hide = True
+
+    def begin(self) -> None:
+        """Forget the last call's peaks."""
+        self.peak_bytes = self.hidden_bytes = 0
+        self.may_hide = True
+
+    def read_runner(self, runner: int) -> None:
+        """Take the own peak of a runner that has answered, and reset it for the next call."""
+        try:
+            peak = re.search(rb"\nVmHWM:\s+(\d+)", read_record(f"/proc/{runner}/status"))
+            if peak is None:  # It has died.
+                return
+            faults = read_record(f"/proc/{runner}/stat").rpartition(b") ")[2].split()[_CHILD_FAULTS_FIELD]
+            with open(f"/proc/{runner}/clear_refs", "wb", buffering=0) as file:
+                file.write(_RESET_PEAK)
+        except OSError:
+            self.is_reliable = False
+            return
+        self.peak_bytes = max(self.peak_bytes, int(peak[1]) << 10)
+        # Each child causes page faults, so an equal count shows that the call had none.
+        self.may_hide = faults != self.child_faults
+        self.child_faults = faults
+
+    def wait(self, wanted: int, options: int) -> tuple[int, int]:
+        """Act like `os.waitpid`, and note what the process and its children have used."""
+        process, status, used = os.wait4(wanted, options)
+        if not process:
+            return process, status
+        peak_bytes = used.ru_maxrss << 10
+        if process != self.runner or peak_bytes > self.old_peak_bytes:
+            self.peak_bytes = max(self.peak_bytes, peak_bytes)
+        elif self.may_hide:
+            self.hidden_bytes = peak_bytes
+        if os.WIFSTOPPED(status):
+            self.runner = process
+            self.runner_seconds = used.ru_utime + used.ru_stime
+            self.old_peak_bytes = peak_bytes
+        elif process == self.runner:
+            self.runner = 0
+            self.runner_seconds = 0
+        return process, status
+
+    def report(self) -> bytes:
+        """Return the frame USED, or nothing if this system cannot measure a runner."""
+        if not self.is_reliable:
+            return b""
+        ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+        seconds = ended.ru_utime + ended.ru_stime + self.runner_seconds
+        return framed(USED, USAGE.pack(round(seconds * 1e6), self.peak_bytes, self.hidden_bytes))
+
+
+class Worker:
+    """Runs the calls that arrive on the node's socket, one at a time."""
+
+    def __init__(self, node: socket.socket, packages: list[str]) -> None:
+        self.node = node
+        self.packages = packages
+        self.mounts = os.listdir("/tmp")
+        self.prctl = ctypes.CDLL(None).prctl
+        self.child = 0
+        self.unsent = b""
+        self.ledger = ProcessLedger()
+        self.pipes = ExitStack()
+        self.cores: list[int] = []
+        self.folder = folder.WorkingFolder()
+        self.lost: list[str] = []
+        self.scratch: set[tuple[str, int, int]] = set()
+        self.requests = tracer.listen() if IS_TRACED else None
+        # The handler does nothing, but each signal leaves a byte in the pipe.
+        self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)  # type: ignore[attr-defined, unused-ignore]
+        signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        # The kernel discards a signal to a jail's first process, unless that blocks or handles it.
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+
+    def serve(self) -> NoReturn:
+        """Run calls until the node closes its socket."""
+        while True:
+            order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
+            self.folder.fill(order["checkpoint"], self.ask_for_links)
+            self.folder.make_parents(order["outputs"])
+            self.pin(order["cores"])
+            if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
+                self.halt(may_keep_runner=False, has_succeeded=False)
+            take_outer_sigterm()  # One that came between two calls has ended neither.
+            self.ledger.begin()
+            send(self.node, STARTED)
+            signal_at = time.monotonic() + order["signal_after"] if order["signal"] else None
+            if self.child:
+                os.kill(self.child, signal.SIGCONT)
+            else:
+                self.fork(order["command"], dict(order["env"]))
+            if not order["command"]:
+                self.pass_payload(order["length"])
+            code = self.follow(order["signal"], signal_at)
+            if self.requests:
+                tracer.refuse(self.requests)
+            if take_outer_sigterm():
+                # The call has probably got it too, and may have answered with an early success.
+                sys.exit(128 + signal.SIGTERM)
+            code = SUCCEEDED if order["command"] and code == 0 else code
+            self.folder.given.check()
+            paths: dict[str, str] = {}
+            if code == SUCCEEDED and order["outputs"]:
+                paths, problem = self.folder.outputs(order["outputs"], self.lost, order["checkpoint"])
+                code = UNFIT + problem if problem else code
+            elif code == SUCCEEDED:
+                paths = self.folder.new_files(self.lost, order["checkpoint"])
+            self.check_scratch(paths.values())
+            if self.lost and code == SUCCEEDED:
+                send(self.node, LOG, f"\n{LOST}{min(self.lost)[:300]}\n".encode())
+            self.lost.clear()
+            if gone := gone_line(tuple(self.folder.notes())):
+                self.unsent += framed(LOG, gone)
+            # One write wakes the node only once.
+            self.node.sendall(self.unsent + self.ledger.report() + framed(ENDED, str(code).encode()))
+            self.unsent = b""
+            for name in sorted(paths, key=escaped):
+                self.send_file(name, paths[name])
+            if order["checkpoint"]:
+                # The node puts the next checkpoint into the working folder, and expects that to be empty.
+                self.folder.given.intact.clear()
+            if code != SUCCEEDED:
+                # The node reads a failed call's files itself. It then sends a byte, or ends the jail.
+                receive(self.node, 1)
+            self.folder.clear()
+            folder.empty("/tmp", self.mounts)
+            folder.empty("/dev/shm")
+            send(self.node, DONE)
+
+    def ask_for_links(self) -> None:
+        """Wait while the node links the large files into the working folder."""
+        send(self.node, LINKS)
+        receive(self.node, 1)
+
+    def check_scratch(self, paths: Collection[str]) -> None:
+        """Note a new file outside the working folder, unless one of `paths` is a link to it or its copy."""
+        before = self.scratch
+        self.scratch = set(scratch_files(self.mounts))
+        if not (new := self.scratch - before):
+            return
+        files = (os.path.realpath(path) for path in paths if not path.endswith("/"))
+        returned = {(os.path.basename(path), os.path.getsize(path)) for path in files}
+        for path, size, _ in new:
+            if (os.path.basename(path), size) not in returned:
+                shown = path.replace(HOME, "~", 1)[:150]
+                self.lost.append(
+                    f"{shown!r} is discarded: write results to the working folder, or use tempfile"
+                )
+
+    def pin(self, cores: list[int]) -> None:
+        """Move the worker and the runner's threads to these cores."""
+        if cores != self.cores:
+            self.cores = cores
+            for thread in ["0", *(os.listdir(f"/proc/{self.child}/task") if self.child else ())]:
+                with suppress(OSError):
+                    os.sched_setaffinity(int(thread), cores)  # type: ignore[attr-defined, unused-ignore]
+
+    def fork(self, command: list[str], env: dict[str, str]) -> None:
+        """Start the command, or the runner if it is empty. Only that process gets the variables `env`."""
+        self.pipes.close()
+        (self.stdout, stdout), (self.log, log) = os.pipe(), os.pipe()
+        os.set_blocking(self.log, False)
+        self.channel, channel = socket.socketpair()
+        self.pipes.enter_context(self.channel)
+        self.pipes.callback(os.close, self.stdout)
+        self.pipes.callback(os.close, self.log)
+        # As a writer too, the worker never reads the pipe's end.
+        self.reports = os.open(REPORTS, os.O_RDWR | os.O_NONBLOCK)
+        self.pipes.callback(os.close, self.reports)
+        self.child = os.fork()
+        if self.child:
+            channel.close()
+            os.close(stdout)
+            os.close(log)
+            return
+        code = 0
+        try:
+            self.node.close()
+            self.folder.given.events.close()
+            self.pipes.close()
+            if self.requests:
+                self.requests.close()
+                if add_filter(CALLS_FILTER, 0):
+                    sys.exit("the kernel refuses the call's filter of system calls")
+            self.prctl(_SET_DUMPABLE, 1, 0, 0, 0)
+            os.setpgid(0, 0)
+            os.dup2(stdout if command else log, 1)
+            os.dup2(log, 2)
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+            libraries = os.environ.get("LD_LIBRARY_PATH")
+            os.environ.update(env)
+            if libraries and "LD_LIBRARY_PATH" in env:  # The interpreter does not start without them.
+                os.environ["LD_LIBRARY_PATH"] = ":".join(filter(None, (env["LD_LIBRARY_PATH"], libraries)))
+            if command:
+                signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+                signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
+                os.execvp(command[0], command)
+            if env:
+                # Python and the linker read some variables only at their start.
+                os.set_inheritable(channel.fileno(), True)
+                os.set_inheritable(stdout, True)
+                words = [RUNNER, str(channel.fileno()), str(stdout), *self.packages]
+                os.execv(sys.executable, [sys.executable, "-P", "-S", __file__, *words])
+            serve_python(channel, stdout, self.packages)
+        except BaseException as error:
+            code = 127 if command else 1
+            if command:
+                os.write(2, f"cannot run {command[0]!r}: {error}\n".encode())
+            else:
+                sys.__excepthook__(type(error), error, error.__traceback__)
+        finally:
+            os._exit(code)
+
+    def pass_payload(self, length: int) -> None:
+        """Copy the payload to the runner. If that has died, `follow` reports it."""
+        # A short payload then wakes the runner only once.
+        start = receive(self.node, min(SHORT_BYTES, length))
+        with suppress(OSError):
+            self.channel.sendall(length.to_bytes(8, "little") + start)
+        for at in range(len(start), length, FRAME_BYTES_MAX):
+            data = receive(self.node, min(FRAME_BYTES_MAX, length - at))
+            with suppress(OSError):
+                self.channel.sendall(data)
+
+    def follow(self, signal_name: str, signal_at: float | None) -> int | str | None:
+        """Forward the call's output until it has ended and nothing of it runs. Return its exit code.
+
+        The call's first process gets the signal, if there is one, when `time.monotonic` reaches `signal_at`.
+        """
+        sources = [self.stdout, self.log, self.reports, self.exits, self.channel.fileno()]
+        quoter = Quoter()
+        code: int | str | None = None
+        log, sent = b"", 0.0
+        is_signalled = False
+        while True:
+            wait = 0 if code is not None else LOG_SECONDS if log else None
+            if wait is None and signal_at is not None:
+                wait = max(0, min(SUSPENSION_SECONDS / 4, signal_at - time.monotonic()))
+            began = time.monotonic()
+            ready = self.wait_for(sources, wait, is_running=code is None)
+            if signal_at is not None and (waited := time.monotonic() - began) > SUSPENSION_SECONDS:
+                signal_at += waited - (wait or 0)
+            is_over = code is not None and not ready
+            for source in ready:
+                try:
+                    data = os.read(source, 1 << 16)
+                except BlockingIOError:  # The call has read the reports itself.
+                    continue
+                except ConnectionError:
+                    data = b""
+                if not data:
+                    sources.remove(source)
+                elif source == self.stdout:
+                    self.forward(data)
+                elif source == self.log:
+                    log = clip(log + quoter.quote(data))
+                elif source == self.reports:
+                    # All earlier prints go first. Otherwise a long log could lose the report with its middle.
+                    with suppress(BlockingIOError):
+                        log += quoter.quote(os.read(self.log, PIPE_BYTES_MAX))
+                    log = clip(log + data)
+                elif code is None:
+                    code = self.reap() if source == self.exits else SUCCEEDED if data[0] & 1 else RAISED
+                    if source != self.exits:
+                        self.ledger.read_runner(self.child)
+                    if code is not None:
+                        # A handler may not have run yet, or may have set a flag that the next call would see.
+                        may_keep_runner = source != self.exits and data[0] < 2 and not is_signalled
+                        self.halt(may_keep_runner, has_succeeded=code in (0, SUCCEEDED))
+            if code is None and signal_at is not None and time.monotonic() >= signal_at:
+                signal_at = None
+                is_signalled = True
+                send(self.node, SIGNALLED)
+                os.kill(self.child, signal.Signals[f"SIG{signal_name}"])
+            if is_over:
+                log += quoter.quote(b"", is_last=True)
+            # However much a call prints, the node gets little.
+            if log and (is_over or time.monotonic() > sent + LOG_SECONDS):
+                send(self.node, LOG, log)
+                log, sent = b"", time.monotonic()
+            if is_over:
+                return code
+
+    def wait_for(self, sources: list[int], seconds: float | None, *, is_running: bool) -> list[int]:
+        """Return those `sources` that are ready. A call that still runs may ask for a tracer meanwhile."""
+        if not (self.requests and is_running):
+            return select.select(sources, [], [], seconds)[0]
+        ready = select.select([*sources, self.requests.fileno()], [], [], seconds)[0]
+        if self.requests.fileno() in ready:
+            ready.remove(self.requests.fileno())
+            # A call with too many processes finds its connection closed.
+            with suppress(OSError), self.requests.accept()[0] as connection:
+                tracer.start(connection, read_record(f"{OWN}/{TRACING_FILTER}"))
+        return ready
+
+    def forward(self, stdout: bytes) -> None:
+        """Send a piece of the output, unless it is so short that it can wait for the call's end."""
+        self.unsent += framed(STDOUT, stdout)
+        if len(self.unsent) > SHORT_BYTES:
+            self.node.sendall(self.unsent)
+            self.unsent = b""
+
+    def reap(self) -> int | None:
+        """Collect the processes that have ended, and return the child's exit code if it is among them."""
+        while (ended := self.ledger.wait(-1, os.WNOHANG))[0]:
+            if ended[0] == self.child:
+                return os.waitstatus_to_exitcode(ended[1])
+        return None
+
+    def halt(self, may_keep_runner: bool, has_succeeded: bool) -> None:
+        """Stop the runner if it is alone. Otherwise kill it too, because it may rely on the others."""
+        if may_keep_runner:
+            os.kill(self.child, signal.SIGSTOP)
+            is_stopped = os.WIFSTOPPED(self.ledger.wait(self.child, os.WUNTRACED)[1])
+            if is_stopped and sum(name.isdigit() for name in os.listdir("/proc")) == 2:
+                return
+        if has_succeeded:
+            self.wait_for_others()
+        self.child = 0
+        with suppress(ProcessLookupError, ChildProcessError):
+            os.kill(-1, signal.SIGKILL)
+            while True:
+                self.ledger.wait(-1, 0)
+
+    def wait_for_others(self) -> None:
+        """End the runner, give the other processes a moment to end, and note those that do not succeed."""
+        names = other_processes()
+        if names.pop(self.child, None) is not None:
+            os.kill(self.child, signal.SIGKILL)
+        # A shell reads `<(grep …)` until that closes its output, and may end just before it does.
+        ending = {process for process in names if not os.path.lexists(f"/proc/{process}/fd/1")}
+        # Even without `names`, one may appear: a tracker loses its command line while it ends.
+        end = time.monotonic() + GRACE_SECONDS
+        while (left := other_processes()) and time.monotonic() < end:
+            time.sleep(0.005)
+        left.pop(self.child, None)
+        for process, name in left.items():
+            self.lost += [f"a process still had {path!r} open" for _, path in open_files(str(process))]
+            self.lost.append(f"the process {name!r} still ran, and was ended: wait for it in the call")
+        for process in names.keys() - left:
+            with suppress(ChildProcessError):
+                code = os.waitstatus_to_exitcode(self.ledger.wait(process, os.WNOHANG)[1])
+                # With 1, grep and diff only report what they have found.
+                if code and not (code == 1 and process in ending):
+                    self.lost.append(
+                        f"the process {names[process]!r} failed after the call: wait for it there"
+                    )
+
+    def send_file(self, name: str, path: str) -> None:
+        """Send a file's size and name, and then its chunks."""
+        size = 0 if path.endswith("/") else os.stat(path).st_size
+        send(self.node, FILE, size.to_bytes(8, "little") + escaped(name))
+        if not size:
+            return
+        try:
+            with open(path, "rb") as file:
+                for at in range(0, size, FRAME_BYTES_MAX):
+                    send(self.node, CHUNK, file.read(min(FRAME_BYTES_MAX, size - at)))
+        except PermissionError:
+            # Another call that shares the file has changed its mode. The node fails this one.
+            send(self.node, CHUNK)
+
+
+def greet(node: socket.socket, tasks: int) -> None:
+    """Set the jail's limits, hide this process, and give the node its sockets and the folders to measure."""
+    os.umask(0o022)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError):  # The limit is lower already.
+        resource.setrlimit(resource.RLIMIT_NPROC, (tasks, tasks))
+    # The node sets the session's priority, which may take several attempts.
+    session = []
+    with suppress(OSError):
+        session.append(os.open("/proc/self/autogroup", os.O_WRONLY))
+    ctypes.CDLL(None).prctl(_SET_DUMPABLE, 0, 0, 0, 0)
+    folders = [os.open(path, os.O_RDONLY) for path in ("/proc", "/dev/shm")]
+    socket.send_fds(node, [b"\0"], folders + session)
+    for each in session:
+        os.close(each)
+    if os.path.exists(f"{OWN}/{SOCKET_COUNT}"):
+        pass_sockets(node)
+
+
+def pass_sockets(node: socket.socket) -> None:
+    """Give the node a socket for lookups and one for each listed port.
+
+    No copy stays here, because a call that inherited one could make the node's listener block.
+    """
+    with open(f"{OWN}/{SOCKET_COUNT}") as count, ExitStack() as stack:
+        kinds = [socket.SOCK_DGRAM] + [socket.SOCK_STREAM] * int(count.read())
+        made = [stack.enter_context(socket.socket(socket.AF_INET, kind)) for kind in kinds]
+        socket.send_fds(node, [b"\0"], [one.fileno() for one in made])
+
+
+def add_filter(name: str, flags: int) -> int:
+    """Apply one of the node's filters to all later processes, and return the system call's result."""
+    with open(f"{OWN}/{name}", "rb") as file:
+        steps = file.read()
+    buffer = ctypes.create_string_buffer(steps)
+    program = struct.pack("HP", len(steps) // 8, ctypes.addressof(buffer))
+    if not flags:  # Bubblewrap uses this older way, so it works in a container that denies ``seccomp(2)``.
+        return int(ctypes.CDLL(None).prctl(_SET_SECCOMP, ctypes.c_long(_MODE_FILTER), program, 0, 0))
+    numbers = map(ctypes.c_long, (SECCOMP[os.uname().machine], _SET_MODE_FILTER, flags))
+    return int(ctypes.CDLL(None).syscall(*numbers, program))
+
+
+def confine_fallocate() -> list[int]:
+    """Return the listener on which the node answers ``fallocate``, or deny that call and return none.
+
+    An old kernel has no listeners, and a container may have taken the only one.
+    """
+    if (listener := add_filter(LISTENING_FILTER, NEW_LISTENER)) >= 0:
+        return [listener]
+    if add_filter(DENYING_FILTER, 0):
+        sys.exit("the kernel refuses the worker's filter of system calls")
+    return []
+
+
+def main(descriptor: str, tasks: str, *packages: str) -> None:
+    """Serve the node."""
+    node = socket.socket(fileno=int(descriptor))
+    worker = Worker(node, list(packages))
+    listeners = confine_fallocate()
+    greet(node, int(tasks))
+    socket.send_fds(node, [b"\0"], listeners)
+    for listener in listeners:  # A call that inherited it could answer itself.
+        os.close(listener)
+    with suppress(EOFError):
+        worker.serve()
+
+
+def run_afresh(channel: str, pipe: str, *packages: str) -> None:
+    """Be the runner in a new interpreter, which behaves like a forked one."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    os.set_inheritable(int(channel), False)
+    os.set_inheritable(int(pipe), False)
+    serve_python(socket.socket(fileno=int(channel)), int(pipe), list(packages))
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == RUNNER:
+        run_afresh(*sys.argv[2:])
+    main(*sys.argv[1:])

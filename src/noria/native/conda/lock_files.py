@@ -1,0 +1,78 @@
+"""A lock on disk: a comment, a line of JSON that says what the lock was made from, and its lines."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from noria.jail.conda.locks import Lock
+from noria.native.conda.pip_section import IncludedFiles
+from noria.native.conda.recipes import RecipeError, read_text
+from noria.primitives.disk.files import write_atomically
+
+TITLE: Final = "# Noria's lock of a conda environment. Commit it, or delete it to get newer packages."
+
+
+@dataclass(frozen=True, slots=True)
+class LockedEnvironment:
+    """All that a call gets from the option ``conda``: a lock, and the file's ``variables:``."""
+
+    lock: Lock = ()
+    variables: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def digest(self) -> str:
+        """What tells results of different environments apart; empty without one. Resume folders store it."""
+        if not self.lock:
+            return ""
+        return hashlib.sha256(json.dumps([self.lock, self.variables]).encode()).hexdigest()
+
+
+class LockOrigin(msgspec.Struct, frozen=True):
+    """The hashes of a file's text, of its `CondaRecipe`, and of the `LockedEnvironment` that they gave.
+
+    An equal text with equal `included` files needs no parser, which a submitted script may lack.
+    """
+
+    text: str
+    recipe: str
+    digest: str
+    variables: tuple[tuple[str, str], ...] = ()
+    included: IncludedFiles = ()
+
+
+def parse_lock(text: str) -> tuple[LockOrigin, LockedEnvironment]:
+    """Read a lock file's text, or raise `RecipeError`."""
+    _, origin_line, *lines = [*text.split("\n"), ""]
+    with suppress(msgspec.MsgspecError, RecursionError):
+        origin = msgspec.json.decode(origin_line.removeprefix("#"), type=LockOrigin)
+        lock = msgspec.convert(list(filter(None, map(str.strip, lines))), Lock)
+        environment = LockedEnvironment(lock, origin.variables)
+        if lock and environment.digest == origin.digest:
+            return origin, environment
+    raise RecipeError("is damaged or edited, as after a merge: restore it, or delete it to solve again")
+
+
+def read_lock(path: Path) -> tuple[LockOrigin, LockedEnvironment] | None:
+    """Return a stored lock, or None if there is none. Raise `InvalidOption` if it is damaged."""
+    try:
+        if not path.exists():
+            return None
+    except OSError:
+        return None  # No lock can be written there either.
+    try:
+        return parse_lock(read_text(path))
+    except RecipeError as error:
+        raise error.about(f"an environment with the lock {path}") from None
+
+
+def write_lock(path: Path, origin: LockOrigin, environment: LockedEnvironment) -> None:
+    """Store a lock, or raise `OSError`."""
+    lines = [TITLE, f"# {msgspec.json.encode(origin).decode()}", *environment.lock, ""]
+    write_atomically(path, "\n".join(lines).encode(), sync="folder", shared=True)

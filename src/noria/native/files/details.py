@@ -1,0 +1,97 @@
+"""Give a unit the times of its files, and still let it find what a miner has kept of an earlier run.
+
+A miner knows a resumable unit by its id, which covers these details. If a file has only been touched since,
+the unit would be paid twice. So each run notes the details that it sends, and a later run's unit takes
+earlier ones if a miner has kept it with them. Otherwise it has the present ones.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import Final
+
+from noria.account.providers.saved_network import network_file
+from noria.client.files.inputs.details import with_details
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX
+from noria.primitives.disk.files import write_atomically
+from noria.primitives.voice import warn
+from noria.work.files.manifest import Folder, FolderId, InvalidFolder
+from noria.work.files.source import FolderSource
+
+EARLIER_MAX: Final = 64
+"""The number of earlier details that a unit tries.
+
+A folder's time changes with each file that is added or removed, so every run may have other details, and a
+long call can outlast many runs.
+"""
+KEPT_SECONDS: Final = 30 * 86_400
+"""How long a run's notes outlast its call's time limit: well over a week in a queue and a day at a miner."""
+GIVES_LINKS: Final = (
+    "a miner with Noria 0.7 has given a call its files as links, which find, grep -r and tar skip, and "
+    "without their times: ask its owner to update"
+)
+NO_ROOM: Final = (
+    "a call's files travel without their times and execute bits, because these need one more file, and {}: "
+    "send fewer files, or pack them in an archive"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class CallDetails:
+    """The details of one call's files as they are now, and as earlier runs have sent them."""
+
+    present: bytes
+    earlier: Sequence[bytes] = ()
+
+    def added_to(self, files: FolderSource) -> FolderSource:
+        """Return an attempt's folder. One that is at a limit stays as it is, with a warning."""
+        try:
+            return with_details(files, self.present, FOLDER_BYTES_MAX)
+        except InvalidFolder as error:
+            warn(NO_ROOM.format(error), RuntimeWarning, may_raise=False)
+            return files
+
+    def earlier_folders(self, files: FolderSource) -> Iterator[FolderSource]:
+        """Yield the folders that the same attempt may have had. Release 0.7.0 sent no details."""
+        yield files
+        for each in _with_each(files.folder, tuple(self.earlier)):
+            yield replace(files, folder=each.folder, in_memory={**files.in_memory, **each.in_memory})
+
+
+@lru_cache(1)
+def _with_each(folder: Folder, earlier: tuple[bytes, ...]) -> list[FolderSource]:
+    """Add each of the details to a folder. The units of a map share these, which take long to build."""
+    sources = []
+    for details in earlier:
+        with suppress(InvalidFolder):
+            sources.append(with_details(FolderSource(folder, {}), details, FOLDER_BYTES_MAX))
+    return sources
+
+
+@lru_cache(4)
+def note_in_state(files: FolderId, details: bytes) -> list[bytes]:
+    """Note the details of a command that has a nonce but no resume folder, and return the earlier ones.
+
+    They lie in the user's state folder, one in each line. A failure of that disk must not stop the command.
+    """
+    path = network_file().with_name("details") / files.hex()
+    earlier: list[bytes] = []
+    with suppress(OSError):
+        earlier = [line for line in path.read_bytes().splitlines() if line != details][-EARLIER_MAX:]
+    with suppress(OSError):
+        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        write_atomically(path, b"\n".join([*earlier, details]), sync="nothing", mode=0o600, shared=True)
+        _remove_expired(path.parent)
+    return earlier
+
+
+@cache
+def _remove_expired(folder: Path) -> None:
+    for path in folder.iterdir():
+        if time.time() - path.stat().st_mtime > KEPT_SECONDS:
+            path.unlink()

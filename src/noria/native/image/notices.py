@@ -1,0 +1,134 @@
+"""Tell the user, once for each executor, what a call does not get."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Collection
+from typing import Final
+
+from noria.client.dispatch.dropped_globals import DroppedGlobals
+from noria.client.random_streams import RepeatedRandomNumbers
+from noria.functions.capture.analysis.variables import WORKERS_OWN
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.package_metadata import installed_plugins, missing_plugins, package_of
+from noria.functions.results.notices import SandboxWarning
+from noria.native.bootstrap import torch_modes
+from noria.native.dependencies import imports
+from noria.native.image.origins import namespace
+from noria.native.image.plan import ImageContents, ImagePlan
+from noria.native.image.statements import RepeatedStatement
+from noria.primitives.voice import Once, warn
+
+WARNINGS_MAX: Final = 4096
+PROCESS_IDS_MAX: Final = 1 << 16
+STANDARD_ON_MAC: Final = frozenset({"_scproxy"})
+TRAINING_NAMES: Final = frozenset({"backward", "enable_grad", "grad", "set_grad_enabled"})
+MLX_REMEDY: Final = 'name its build for Linux, with packages=["mlx==VERSION", "mlx-cpu==VERSION"]'
+
+
+class ImageWarnings:
+    """The warnings about what an executor's calls lack. It gives each only once.
+
+    `given` are the names of the environment variables that the calls do get.
+    """
+
+    def __init__(self, given: Collection[str] = ()) -> None:
+        self._given = given
+        self.dropped = DroppedGlobals()
+        self._warned = Once(WARNINGS_MAX)
+        self._workers: dict[str, str] = {}
+        """The number of the first worker in which a call has read each process id."""
+
+    def warn(self, message: str, category: type[Warning] = SandboxWarning) -> None:
+        """Warn that a call may differ from the script."""
+        if message not in self._warned:
+            warn(message, category)
+            # Only now, so that a filter that raises refuses every such call.
+            self._warned.claim(message)
+
+    def warn_of_process_id(self, process: str, worker: str) -> None:
+        """Note that a call has read its process id, and warn if a call of another worker got the same."""
+        if len(self._workers) < PROCESS_IDS_MAX:
+            self._workers.setdefault(process, worker)
+        if self._workers.get(process, worker) != worker:
+            self.warn(
+                "calls have read the same process id in two workers, as they do with several replicas, so "
+                "seeds from it repeat: leave the seed out, and each call draws its own numbers. Replicas "
+                "also need the executor's option seed",
+                RepeatedRandomNumbers,
+            )
+
+    def warn_of_plugins(self, group: str, count: str) -> None:
+        """Warn if this process has more entry points of a group than a call has counted."""
+        plugins = [one for one in installed_plugins() if one.group == group and package_of(one) != "noria"]
+        if count.isdecimal() and int(count) < len({(one.name, one.value) for one in plugins}):
+            self.warn(missing_plugins(plugins))
+
+    def warn_of_variable(self, name: str) -> None:
+        """Warn if this process has an environment variable that a call lacks."""
+        if (
+            name.isprintable()
+            and name in os.environ
+            and not WORKERS_OWN.fullmatch(name)
+            and name not in self._given
+        ):
+            self.warn(f"a call reads ${name}, which it lacks: pass it with env=, or as an argument")
+
+    def warn_of_plan(
+        self, plan: ImagePlan, reach: ImageContents, statements: list[RepeatedStatement]
+    ) -> None:
+        """Warn of the modules that calls import again, and of the caches and variables that they lack.
+
+        Raises
+        ------
+        CannotTravel
+            If the option ``fresh`` would run other code than this process has loaded, or if the call holds a
+            module that exists only on macOS.
+        """
+        self._warn_of_macos(plan, reach)
+        for module in reach.running:
+            if plan.origins.is_fresh(module) and imports.is_edited(module):
+                reason = "its file was edited after its import, and fresh= imports that file"
+                raise CannotTravel(f"module {module}", reason, "reload the module", "")
+        for module, cause in (plan.again | plan.libraries).items():
+            edited = (
+                " Its file was edited after your import, so reload it." if imports.is_edited(module) else ""
+            )
+            self.warn(
+                f"{cause}, so calls import {module} again, and may miss what your program has changed in it."
+                f"{edited} Create that value in the function or in initializer=, or pass fresh=[{module!r}]"
+            )
+        for variable, reason in plan.left_out.items():
+            if variable.is_cache:
+                self.warn(f"{variable} stays behind ({reason}), so calls compute its entries again")
+        for name in sorted(reach.numbered_sets):
+            self.warn(
+                f"a call lists the set {name}, whose texts have another order there: use sorted({name})"
+            )
+        # Such code may skip its training or get half a gradient, and then raises nothing that would show it.
+        if "grad" in plan.modes and (training := TRAINING_NAMES & reach.names):
+            self.warn(
+                f"a call uses `{min(training)}`, but is submitted under torch.no_grad() or inference_mode(), "
+                f"which reach calls since release 0.7.0: if it should compute gradients, {torch_modes.REMEDY}"
+            )
+        if not reach.names.isdisjoint(("environ", "getenv")):
+            for text in sorted(reach.texts):
+                # A repeated statement may give the variable the value that it has here.
+                pair = {text, os.environ.get(text)} if text.isprintable() else {text}
+                if not any(pair <= one.uses.texts for one in statements):
+                    self.warn_of_variable(text)
+
+    def _warn_of_macos(self, plan: ImagePlan, reach: ImageContents) -> None:
+        """Refuse a call that cannot start without a Mac's module. An import in its code may never run."""
+        for top in sorted(reach.libraries):
+            is_standard = top in sys.stdlib_module_names
+            if not (top in STANDARD_ON_MAC if is_standard else plan.origins.packages.is_for_mac(top)):
+                continue
+            reason = "it is built for macOS, and miners run Linux"
+            remedy = MLX_REMEDY if top == "mlx" else "use it outside the call, and pass plain values"
+            inner = [name for name in reach.imports if name.partition(".")[0] == top]
+            is_held = any(id(namespace(sys.modules.get(name))) in reach.homes for name in inner)
+            if is_held or not reach.notes.imports.isdisjoint(inner):
+                raise CannotTravel(f"module {top}", reason, remedy, "")
+            self.warn(f"a call fails if it imports {top}, because {reason}: {remedy}")

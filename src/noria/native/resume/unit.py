@@ -1,0 +1,248 @@
+"""Let a native unit continue what an earlier run has begun: its attempts, checkpoint or prepaid order."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final, TypeVar, cast
+
+import msgspec
+
+from noria.client.resume.errors import ResumeError
+from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.reader import warn_of_contents
+from noria.client.resume.record import ResultRecord
+from noria.client.resume.run import EQUAL_IDS, NUMBERED_PATHS
+from noria.client.resume.tables import KeyedCall
+from noria.jail.protocol.calls import Call
+from noria.market.requester.units import WorkUnit
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.native.functions import NativeCall
+from noria.native.identity.calls import is_covered
+from noria.native.result import NativeResult
+from noria.native.resume.sent_pickles import as_first_sent, earlier_details, forget_sent, note_details
+from noria.native.retries.record import AttemptRecord
+from noria.native.values.returned import save_appendix
+from noria.primitives.disk.storage_faults import is_disk_full
+from noria.primitives.hashes import blake3
+from noria.primitives.voice import warn
+
+T = TypeVar("T")
+
+MIXED: Final = Fingerprint({"the code between two attempts": b""})
+"""Marks a result that two versions have worked on. Only ``changed="keep"`` reuses it."""
+OTHER_FILES: Final = "input files that have changed since"
+RUN_VARIABLE: Final = "NORIA_RUN"
+UNCOVERED: Final = "a module that ran again in the call"
+
+
+class ResumedUnit:
+    """The link between a native unit and the resume folder: it chooses the nonce, and saves the result.
+
+    It stands between the unit's future and its `ResultRecord`. The methods raise `ResumeError`.
+
+    Attributes
+    ----------
+    attempts
+        The unit's failed attempts, which give the same nonces in each run.
+    is_prepaid
+        Whether the job is detached.
+    """
+
+    def __init__(self, record: ResultRecord, sent: NativeCall | None, *, has_checkpoint: bool) -> None:
+        self._record = record
+        self._run = run = record.run
+        self.is_prepaid = run.withdraw is not None
+        # A prepaid result may answer an earlier run's input, which numbered its classes differently.
+        self._reader = record.reader if self.is_prepaid else None
+        self._values = record.values if self.is_prepaid else ()
+        record.describe(sent)
+        begun = list(map(self._as_begun, record.calls))
+        self._is_kept = any(old is not new for old, new in zip(begun, record.calls, strict=True))
+        """Whether the unit continues work that another version of the code has begun."""
+        work = b"".join(call.key + call.fingerprint.digest for call in begun)
+        # The seed is the first attempt's nonce, and names the folder of the attempts. Stored folders and
+        # miners' kept results depend on these exact bytes.
+        seed = blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
+        continued = {call.earlier.seed for call in record.calls if call.earlier is not None}
+        if has_checkpoint:
+            continued = set(filter(self._may_continue, continued))
+        while run.tables.is_mixed(seed) and seed not in continued:
+            seed = blake3(seed)  # A fresh start must not find the other version's checkpoint or result.
+        self._is_kept |= run.tables.is_mixed(seed)
+        # A call whose result cannot be saved must not find an earlier run's result either.
+        record.seed = os.urandom(len(seed)) if record.problem else seed
+        self.attempts = self._attempts(record.seed)
+        if self.attempts.checkpoint is not None and (earlier := run.tables.symbols(seed)) is not None:
+            warn_of_contents(f"checkpoints in {run.folder.path}", earlier, record.symbols)
+        self._take_over_prepayments()
+        self._has_other_files = False
+        self._has_stored_pickles = False
+        self._has_stored_details = False
+        self._withdraw_replaced()
+        if (self.is_prepaid or has_checkpoint) and not record.problem:
+            if self._is_kept:
+                run.tables.add_mixed(seed)
+            if has_checkpoint and (record.symbols.sets or record.symbols.contents):
+                run.tables.add_symbols(seed, record.symbols)
+            run.tables.begin(begun, seed, is_paid=self.is_prepaid)
+        if self._is_kept:
+            record.calls = [replace(call, fingerprint=call.fingerprint | MIXED) for call in record.calls]
+
+    def header(self, call: Call) -> Call:
+        """Keep a call whose files have changed out of the jails of earlier runs.
+
+        These outlive their script in a detached job, and may have cached the old contents by path. Calls with
+        different variables never share a jail.
+        """
+        if not self._has_other_files:
+            return call
+        env = dict(call.env) | {RUN_VARIABLE: self._run.checks.run.hex()}
+        return msgspec.structs.replace(call, env=tuple(sorted(env.items())))
+
+    def as_first_sent(self, sent: NativeCall, seconds: int, secret: bytes) -> NativeCall:
+        """Return the call with the payload by which a miner may know it. A prepaid one needs no payload."""
+        self._has_stored_pickles = sent.outline is not None and not self.is_prepaid
+        return as_first_sent(self._record, sent, seconds, secret) if self._has_stored_pickles else sent
+
+    def note_details(self, details: bytes, seconds: int) -> list[bytes]:
+        """Store the times of the unit's files, and return earlier ones. A prepaid order keeps its own."""
+        self._has_stored_details = not (self.is_prepaid or self._record.problem)
+        earlier = earlier_details(self._record, details)
+        if self._has_stored_details:
+            note_details(self._record, details, seconds)
+        return earlier
+
+    def note_order(self, unit: WorkUnit) -> None:
+        """Prepare for the result of an attempt, which a later run may get."""
+        self._run.open_units.add(self)
+        if self.is_prepaid:
+            self._run.tables.add_symbols(unit.input_id, self._record.symbols)
+
+    def decode(self, result: VerifiedResult, usual: Callable[[], T]) -> T:
+        """Return a result's value or raise its exception: as `usual`, unless its input was another."""
+        if self._reader is None:
+            return usual()
+        symbols = self._run.tables.symbols(result.input_id)
+        if symbols is None:
+            raise ResumeError(f"{self._run.folder.path} has lost the order of a result: run the script again")
+        if symbols == self._record.symbols:
+            return usual()
+        if symbols.is_reordered(self._record.symbols):
+            warn(
+                f"a prepaid call of {self._reader.name} has got a set in another order than it has now: run "
+                "the script again to replace its result",
+                RuntimeWarning,
+            )
+        self._record.symbols = symbols
+        decoded = self._reader.decode(symbols, result, self._values, is_kept=self._is_kept, is_whole=True)
+        return cast("T", decoded.value)
+
+    def save(self, result: NativeResult, value: Any) -> None:
+        """Commit a result whose files are written."""
+        if not is_covered(result.log):
+            self._record.problem = UNCOVERED
+        if not self._record.problem:
+            self._run.tables.with_room(lambda: self._save_appendix(result))
+        self._record.save(result, value)
+        if self.attempts.checkpoint is not None or self.attempts.is_marked:
+            # The checkpoint and the mark are deleted next.
+            self._run.folder.flush()
+
+    def _save_appendix(self, result: NativeResult) -> None:
+        folder = self._run.folder
+        try:
+            save_appendix(result.files, folder.private)
+        except OSError as error:
+            failure = ResumeError(f"{folder.path} cannot store a large result ({error}): check its disk")
+            failure.is_disk_full = is_disk_full(error)
+            raise failure from error
+
+    def end(self, release: Callable[[], None] | None) -> None:
+        """End the unit. `release` lets the miner forget its last result, once the folder is flushed."""
+        run = self._run
+        run.open_units.discard(self)
+        # After a failure, the miner keeps the result.
+        with suppress(ResumeError):
+            if release is not None:
+                if self.is_prepaid:
+                    run.tables.end_prepayment((call.key for call in self._record.calls), self._record.seed)
+                if self._has_stored_pickles or self._has_stored_details:
+                    forget_sent(self._record)
+                run.folder.after_flush(release)
+            if not run.open_units:
+                # The job may close now, and could then acknowledge nothing.
+                run.folder.flush()
+
+    def _as_begun(self, call: KeyedCall) -> KeyedCall:
+        """Give a call that an earlier run left unfinished the fingerprint that it had then."""
+        row = call.earlier
+        if row is None or row.result is not None or row.fingerprint == call.fingerprint.digest:
+            return call
+        return replace(call, fingerprint=self._run.tables.fingerprint(row.fingerprint))
+
+    def _may_continue(self, seed: bytes) -> bool:
+        """Treat a reordered set as a change, because a checkpoint may hold a position in that set."""
+        run = self._run
+        begun = run.tables.symbols(seed)
+        if begun is None or not begun.is_reordered(self._record.symbols):
+            return True
+        if run.changed not in ("keep", "rerun"):
+            raise run.refusal(
+                self._record.calls[0],
+                f"{run.folder.path} has an unfinished call that got a set in another order: pass "
+                'changed="rerun" to start it anew, or changed="keep" to continue from its checkpoint',
+            )
+        run.tables.add_mixed(seed)
+        return run.changed == "keep"
+
+    def _attempts(self, seed: bytes) -> AttemptRecord:
+        return AttemptRecord(self._run.place(seed), seed)
+
+    def _take_over_prepayments(self) -> None:
+        """Refuse to pay again for calls that are prepaid in other units, unless the user asks for it."""
+        for call in self._record.calls:
+            if call.prepaid not in (b"", self._record.seed) and self._run.changed != "rerun":
+                raise self._run.refusal(
+                    call,
+                    f"{self._run.folder.path} has these calls prepaid in other chunks: use the earlier "
+                    'chunksize and items, or pass changed="rerun" to pay for them again',
+                )
+            if call.earlier is not None:
+                # The calls may get further units, if this one shows that they cannot run together.
+                call.earlier = call.earlier._replace(is_paid=False)
+
+    def _withdraw_replaced(self) -> None:
+        """With ``changed="rerun"``, cancel the prepaid calls that these replace. Otherwise warn of them."""
+        run = self._run
+        if run.withdraw is None:
+            return
+        calls = self._record.calls
+        others = {key for call in calls for key in run.tables.with_other_files(call)} - run.asked
+        self._has_other_files = bool(others)
+        numbered = {call.numbered_key for call in calls if call.numbered_key}
+        if run.changed != "rerun":
+            reading_ids = {call.key for call in calls if run.tables.with_equal_ids(call.fingerprint)}
+            for keys, cause in ((others, OTHER_FILES), (numbered, NUMBERED_PATHS), (reading_ids, EQUAL_IDS)):
+                if self._prepaid_seeds(keys):
+                    self._warn_of_obsolete(cause)
+            return
+        keys = {call.key for call in calls} | others | numbered
+        for seed in self._prepaid_seeds(keys):
+            run.withdraw(self._attempts(seed).nonce)
+            run.tables.end_prepayment(keys, seed)
+
+    def _prepaid_seeds(self, keys: set[bytes]) -> set[bytes]:
+        seeds = {row.seed for key in keys for row in self._run.tables.rows(key) if row.is_paid}
+        return seeds - {b"", self._record.seed}
+
+    def _warn_of_obsolete(self, cause: str) -> None:
+        assert self._reader is not None
+        warn(
+            f"{self._run.folder.path} has prepaid calls of {self._reader.name} with {cause}. Their results "
+            'will not be used, and you pay for both versions: pass changed="rerun" to cancel the old calls '
+            "that have not ended",
+            RuntimeWarning,
+        )

@@ -1,0 +1,171 @@
+"""Code whose result may differ in the sandbox causes a warning, and other code does not."""
+
+import array
+import builtins
+import hashlib
+import os
+import random
+import struct
+import time
+from functools import partial
+
+import numpy as np
+import pytest
+
+from noria.functions.capture.scripts import read_script
+from noria.functions.captured import capture
+from noria.functions.results.notices import SandboxWarning
+
+ALIAS, FORMULA = hash, "hash(key) % 10"
+
+
+def bucket(key):
+    return hash(key) % 10
+
+
+class Point:
+    def __hash__(self):
+        return hash((1, 2))
+
+
+def harmless(digests):
+    return len({Point()}), [hash.upper() for hash in digests]
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        hash,
+        bucket,
+        partial(map, hash),
+        lambda key: bucket(key),
+        lambda keys: max(keys, key=hash),
+        lambda key: ALIAS(key),
+        lambda key: builtins.hash(key),
+        lambda key: key.__hash__(),
+        lambda key: eval("hash(key) % 10"),
+        lambda key: eval(f"hash({key})"),
+        lambda key: eval(FORMULA),
+    ],
+)
+def test_a_function_that_uses_hash_causes_a_warning(function):
+    with pytest.warns(SandboxWarning, match=r"hash\(\) has 32 bits"):
+        capture(function)
+
+
+def test_hash_methods_and_variables_are_quiet(recwarn):
+    capture(harmless)
+    assert list(recwarn) == []
+
+
+def test_a_script_that_uses_hash_causes_a_warning(tmp_path):
+    (script := tmp_path / "buckets.py").write_text("def main(key):\n    return hash(key) % 10\n")
+    with pytest.warns(SandboxWarning, match=r"used by buckets\.py"):
+        read_script(script)
+
+
+@pytest.mark.parametrize("function", [eval, lambda text: eval(text)])
+def test_hash_in_an_evaluated_argument_causes_a_warning(function):
+    with pytest.warns(SandboxWarning, match=r"hash\(\) has 32 bits"):
+        capture(function).call(("hash(0.5)",))
+
+
+def test_hash_in_an_argument_that_a_script_evaluates_causes_a_warning(tmp_path, recwarn):
+    (script := tmp_path / "formulas.py").write_text("def main(text):\n    return len(text)\n")
+    read_script(script).function("main").call(["hash(0.5)"], {})
+    assert list(recwarn) == []
+    script.write_text("def main(text):\n    return eval(text)\n")
+    with pytest.warns(SandboxWarning, match=r"hash\(\) has 32 bits"):
+        read_script(script).function("main").call(["hash(0.5)"], {})
+
+
+def test_other_texts_are_quiet(recwarn):
+    capture(lambda text: eval(text)).call(("time,hash,row_hash(1)",))
+    capture(lambda text: open(text + "hash(1)")).call(("hash(0.5)",))  # noqa: SIM115, PTH123
+    assert list(recwarn) == []
+
+
+def through_variables():
+    micros = time.time() * 1e6
+    seed = int(micros) % 2**32
+    return random.Random(seed).random()
+
+
+def timed(seed):
+    began = time.time()
+    random.seed(seed)
+    return random.random(), time.time() - began
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        through_variables,
+        lambda: random.seed(os.getpid()),
+        lambda table: table.sample(random_state=time.time_ns()),
+    ],
+)
+def test_a_function_with_such_a_seed_causes_a_warning(function):
+    with pytest.warns(SandboxWarning, match="a seed from the clock"):
+        capture(function)
+
+
+def test_a_clock_beside_a_seed_is_quiet(recwarn):
+    capture(timed)
+    assert list(recwarn) == []
+
+
+def test_a_script_with_such_a_seed_causes_a_warning(tmp_path):
+    (script := tmp_path / "trial.py").write_text("import random, time\nrandom.seed(time.time())\n")
+    with pytest.warns(SandboxWarning, match=r"used by trial\.py"):
+        read_script(script)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda: struct.pack("L", 1),
+        lambda: struct.calcsize("P"),
+        lambda data, n: struct.unpack(f"{n}l", data),
+        lambda: struct.Struct("@2dN"),
+        lambda: array.array("L", [1]).tobytes(),
+        lambda data: memoryview(data).cast("l"),
+    ],
+)
+def test_a_type_code_of_the_platform_causes_a_warning(function):
+    with pytest.warns(SandboxWarning, match="type codes"):
+        capture(function)
+
+
+def digest_of_order(values):
+    order = np.argsort(values)[:9]
+    return hashlib.sha256(order).hexdigest()
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        digest_of_order,
+        lambda values: values.nonzero()[0].nbytes,
+        lambda values: np.lib.stride_tricks.as_strided(values.argsort(), (2,), (8,)),
+        lambda: np.iinfo(np.intp).max,
+        lambda: np.dtype(np.intp).itemsize,
+        lambda data: np.frombuffer(data, dtype=np.intp),
+    ],
+)
+def test_the_size_of_positions_causes_a_warning(function):
+    with pytest.warns(SandboxWarning, match="their size and bytes"):
+        capture(function)
+
+
+def test_fixed_sizes_are_quiet(recwarn):
+    def sizes(values, image):
+        order = values.argsort()
+        return (
+            (struct.pack("<L", 1), struct.pack("qd", 1, 2), image.convert("L")),
+            (values[order].nbytes, order.astype(np.int64).itemsize, np.iinfo(np.int32).max),
+        )
+
+    capture(sizes)
+    capture(lambda: sum(array.array("L", [1])))
+    assert list(recwarn) == []
