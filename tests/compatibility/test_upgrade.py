@@ -8,7 +8,6 @@ import subprocess
 import tarfile
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -173,7 +172,7 @@ def light_folder(network: Network, folder: Path) -> Path:
 
 
 @pytest.mark.soak
-def test_light_clients_cross_the_fork_on_the_fifth_network_or_are_told_to_update(tmp_path: Path) -> None:
+def test_light_clients_cross_the_fork_on_the_fifth_network(tmp_path: Path) -> None:
     with tarfile.open(require_released("state-5.tar.gz")) as archive:
         archive.extractall(tmp_path, filter="tar")
     python_runtime()
@@ -204,10 +203,6 @@ def test_light_clients_cross_the_fork_on_the_fifth_network_or_are_told_to_update
         [saved] = (tmp_path / "regular").rglob("anchor")
         assert anchor_epoch(saved.read_bytes()) < fork
         await_final(fork)
-        with ThreadPoolExecutor() as pool:
-            for outdated in pool.map(lambda user: price(user, **released), ("regular", "newcomer")):
-                assert "update Noria" in outdated.stderr
-                assert "lied" not in outdated.stderr
         for user in ("regular", "newcomer"):
             updated = price(user)
             assert (updated.returncode, updated.stderr) == (0, "")

@@ -106,7 +106,7 @@ def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder):
     assert [entry.path for entry in split_result(ended.status, ended.output)[1].entries] == ["copy", "new"]
     assert notes_of(bench.run("true", files=source, folder=folder)) == ["o"]
     if not folder:
-        # A client of 0.7.0 sends no details.
+        # A stored order of 0.7.0 has no details.
         assert notes_of(bench.run(script, files=source_of(files, tmp_path / "in"))) == ["rd/a"]
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from noria.consensus.votes.messages import encode_votes
-from noria.light.anchors import read_anchor, without_voters
+from noria.light.anchors import read_anchor
 from noria.light.errors import FalseProof
 from noria.light.steps import check_step, leads_to, read_step
 from noria.primitives import rlp
@@ -27,7 +27,7 @@ def test_a_step_with_one_quorum_fails(signers) -> None:
 def test_a_server_cannot_choose_the_old_rule() -> None:
     old, new = step(5), paired_step(5, {3: FOUR, 4: FOUR})
     check_step(FORKED, read(step(4)).anchor, read(new))
-    stripped = without_voters(new.anchor.encoded)
+    stripped = rlp.encode(rlp.decode(new.anchor.encoded)[:5])
     assert read_anchor(RULES, stripped).checkpoint == new.anchor.checkpoint
     for anchor, finality in (
         (old.anchor.encoded, old.finality),

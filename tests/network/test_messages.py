@@ -46,14 +46,6 @@ SAMPLES: dict[str, tuple[Callable[[bytes], Any], Callable[[Any], bytes], list[by
         decode_status,
         encode_status,
         [
-            encode_status(PeerStatus(ROOTS[0], 0, ROOTS[0], 0, 0, ROOTS[0])),
-            encode_status(PeerStatus(ROOTS[1], 3, ROOTS[2], 70, 60, ROOTS[3], 1_800_000_000_000)),
-        ],
-    ),
-    "status/2": (
-        lambda data: decode_status(data, has_forks=True),
-        encode_status,
-        [
             encode_status(PeerStatus(ROOTS[0], 0, ROOTS[0], 0, 0, ROOTS[0], 0, ForkId())),
             encode_status(WIDEST),
         ],
@@ -145,11 +137,8 @@ def test_a_changed_status_is_another_one_or_refused(status: PeerStatus, data: st
     assert encode_status(found) == bytes(encoded)
 
 
-def test_the_widest_status_fits_only_its_own_version() -> None:
-    assert decode_status(encode_status(WIDEST), has_forks=True) == WIDEST
-    for status, has_forks in ((WIDEST, False), (PeerStatus(ROOTS[0], 0, ROOTS[0], 0, 0, ROOTS[0]), True)):
-        with pytest.raises(InvalidMessage):
-            decode_status(encode_status(status), has_forks=has_forks)
+def test_the_widest_status_fits() -> None:
+    assert decode_status(encode_status(WIDEST)) == WIDEST
 
 
 def test_names_and_limits_belong_to_one_chain() -> None:

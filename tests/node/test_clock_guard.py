@@ -133,7 +133,7 @@ def claim_time(network: Networked, name: str, like: GuardedNode, seconds: Callab
         return encode_status(replace(like.sync.own_status(), milliseconds=int(seconds() * 1000)))
 
     transport = network.memory.connect(name)
-    transport.serve(TOPICS.status_2, answer)
+    transport.serve(TOPICS.status, answer)
     return transport
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.execution.spec.upgrades import Upgrade, first_difference, upgrades_of
-from noria.network.messages import ForkId, PeerStatus, decode_status, encode_status
+from noria.network.messages import ForkId
 from noria.network.peers import PeerId
 from noria.network.transport import Verdict
 from noria.node.fork_watch import FORGET_SECONDS, PEERS_MAX, ForkWatch, compare, fork_id
@@ -16,7 +16,7 @@ from noria.node.sync.service import Sync
 from noria.primitives.hashes import blake3
 from tests.chain.harness import GENESIS_SECONDS, chain_of, with_wages
 from tests.node import networked
-from tests.node.networked import TOPICS, Networked
+from tests.node.networked import Networked
 from tests.virtual_time import run_virtually
 
 PEER = PeerId("peer")
@@ -109,13 +109,7 @@ def test_a_node_without_a_fork_warns_parts_unpunished_and_keeps_signing(
         assert "this node lacks a fork that begins at" in late.sync.forks.problems()[0]
         assert f"{late.peer} must still schedule the fork wages" in first.sync.forks.problems()[0]
         assert (len(late.sync.peers), parted) == (3, [])
-        # The first status is still answered, but makes its sender no source of blocks.
         root = first.chain.rules.genesis_root
-        old = network.memory.connect("old")
-        request = encode_status(PeerStatus(root, 0, root, 0, 0, root))
-        assert decode_status(await old.request(first.peer, TOPICS.status, request)).head_height > 0
-        assert "old" not in first.sync.peers
-        await old.close()
 
         await network.run_to(27)
         assert (late.sync.peers, set(parted)) == ({}, {late.peer})

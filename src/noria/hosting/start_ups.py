@@ -14,10 +14,6 @@ gets three times as long for both. This changes only when a member is taken for 
 - An owner gets no unbounded run. The leader ends it after `START_SECONDS` and charges that time, and refuses
   updates at the overdraft's limit. A follower's run ends with the term, and counts towards the application's
   share of the workers.
-- Release 0.7.0 ignores the note's new field. As the leader, it refuses an update after 30 s. As a follower,
-  it accuses a slow member after a minute or two. Two such hosts replace that member in the usual way, and
-  one alone can only make reads stale meanwhile. A slow start-up thus needs an updated leader and one updated
-  follower.
 
 A request gets no more time, even if it causes a start-up, because any visitor could then stall all writes.
 """

@@ -152,7 +152,6 @@ class WorkingFolder:
         """
         found = ((self._layout.name_of(place), f"{self.top}/{place}") for place in self._new_places(lost))
         paths = dict(islice(((name, path) for name, path in found if name != checkpoint), FILES_MAX + 1))
-        # A client of 0.7.0 sends neither details nor a folder.
         if self._has_details or self._is_mirror:
             self._columns = self._columns_of([paths[name] for name in sorted(paths) if name[-1] != "/"])
             if self._links:
@@ -225,7 +224,6 @@ class WorkingFolder:
         """
         files = (name for path, (name, _) in self._files.items() if self._is_removed(path))
         notes = [copies.REMOVED + name for name in files]
-        # A client that sends neither details nor a folder would take a removed folder for a file.
         if self._has_details or self._is_mirror or self._has_outputs:
             folders = (name for name in self._folders if not os.path.isdir(self._path_of(name)))
             notes += [copies.REMOVED + name for name in folders]

@@ -84,7 +84,7 @@ def plan_folder(source: FolderSource, call: Call) -> FolderPlan:
     placed = [entry for entry in entries if _is_placed(entry.path, places, call.checkpoint_path)]
     files = [entry for entry in placed if not entry.path.endswith("/")]
     ways = {entry.path: EXCLUSIVE_COPY for entry in files if _lies_in(entry.path, places)}
-    # A client of 0.7.0, which sends no details, lets a call overwrite such a file only if it is this link.
+    # A stored order of 0.7.0 has no details, and its bootstrap overwrites only a file that is this link.
     symbolic = _marks(entries, INITARGS) if details is None else set()
     room = COPIED_BYTES_MAX
     for entry in sorted((entry for entry in files if entry.path not in ways), key=lambda entry: entry.size):

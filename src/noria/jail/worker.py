@@ -305,7 +305,7 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     kit = importlib.import_module("noria_kit")
     if not hasattr(kit, "REPORTS_APART"):
-        # The bootstrap of release 0.7.0 prints its reports, so nothing that it prints may be quoted.
+        # A detached order keeps its bootstrap. That of 0.7.0 prints its reports, which must not be quoted.
         with open(REPORTS, "wb") as reports:
             os.dup2(reports.fileno(), 1)
             os.dup2(reports.fileno(), 2)

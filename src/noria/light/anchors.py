@@ -128,12 +128,6 @@ def anchor_epoch(encoded: bytes) -> int:
     return Reader.open(encoded, "anchor", max_bytes=ANCHOR_BYTES_MAX).integer("epoch", EPOCH_BITS)
 
 
-def without_voters(encoded: bytes) -> bytes:
-    """Return a valid anchor in the format from before ``handover``."""
-    fields = rlp.decode(encoded, max_bytes=ANCHOR_BYTES_MAX)
-    return rlp.encode(fields[:5])
-
-
 def read_anchor(rules: ChainRules, encoded: bytes, *, learns_fork: bool = False) -> Anchor:
     """Decode an anchor and check that its parts belong to its root, or raise `FalseProof`.
 

@@ -27,8 +27,6 @@ CODES_KNOWN_MAX: Final = 32
 PENDING_MAX: Final = 64
 LOGS_MAX: Final = 10_000
 LOG_BLOCKS_MAX: Final = 100_000
-OUTDATED: Final = "this client lacks the chain's fork handover: update Noria"
-"""A node's refusal. Its words belong to the protocol, because clients of release 0.7.0 then ask again."""
 NOT_REACHED: Final = "this node has not reached the checkpoint"
 """The refusal of a node whose chain has none of the roots in `GetHeaders`."""
 HEAD_ONLY: Final = bytes(32)
@@ -45,15 +43,11 @@ class Message(msgspec.Struct, frozen=True, array_like=True, tag=True, forbid_unk
     """Base class of all queries and answers. On the wire, each is an array of its class name and fields."""
 
 
-class GetHeaders(Message, frozen=True):
+class GetHeaders(Message, frozen=True, tag="GetHandoverHeaders"):
     """Asks for the `Headers` after the first canonical root. The node waits while its head is `seen`."""
 
     roots: Annotated[list[_Hash], Meta(max_length=32)]
     seen: _Hash | None = None
-
-
-class GetHandoverHeaders(GetHeaders, frozen=True):
-    """A `GetHeaders` from a client that knows the fork ``handover``. After it, nodes refuse any other."""
 
 
 class Headers(Message, frozen=True):
@@ -180,18 +174,7 @@ class Logs(Message, frozen=True):
     first_block: _Number
 
 
-Query = (
-    GetHeaders
-    | GetHandoverHeaders
-    | GetPayload
-    | GetAccount
-    | GetCall
-    | GetBody
-    | GetPending
-    | Send
-    | GetContact
-    | GetLogs
-)
+Query = GetHeaders | GetPayload | GetAccount | GetCall | GetBody | GetPending | Send | GetContact | GetLogs
 Answer = TypeVar("Answer", bound=Message)
 
 

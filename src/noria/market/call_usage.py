@@ -12,7 +12,7 @@ from typing import Final
 from noria.work.units.ids import ProgramId
 
 MARK: Final = "noria: looked for usage "
-"""Clients of 0.7.0 hide a line that begins with the first three words."""
+"""Stored results have lines with these words, so they cannot change."""
 JOINED_MARK: Final = "noria: earlier calls of the unit: "
 """Begins the first line in the log of a unit with joined calls. See `noria.jail.protocol.joined`."""
 _JOINED: Final = re.compile(rf"\A\n{JOINED_MARK}.*\n".encode())

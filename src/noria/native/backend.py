@@ -123,7 +123,7 @@ class NativeBackend:
         native = self.native
         if files is not None or outputs is not None:
             native.files = ViewFiles(native.files, files, outputs)
-            # A workflow may keep outputs below ``tmp``. A jail of release 0.7 would not restore that name.
+            # A workflow may keep outputs below ``tmp``.
             native.files.escape = escaped if native.files.declared else str
         if native.files.declared is None:
             return

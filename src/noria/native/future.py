@@ -39,7 +39,6 @@ from noria.native.commands.packages import warn_of_missing_packages
 from noria.native.connections.refusals import add_notes, connection_problems, failure_notes
 from noria.native.connections.repeats import warn_of_repeat
 from noria.native.files.declared import save_outputs
-from noria.native.files.details import GIVES_LINKS
 from noria.native.files.failed_files import save_kept_files, tail_notes
 from noria.native.reports import CallReport, returned_name
 from noria.native.result import NativeResult
@@ -52,9 +51,9 @@ from noria.primitives.errors import OperationError
 from noria.primitives.formatting import memory_size
 from noria.primitives.text import printable
 from noria.primitives.types import Address, Wei
-from noria.primitives.voice import tell, warn
+from noria.primitives.voice import warn
 from noria.work.errors import MalformedResult
-from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder, FolderId
+from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.reports import split_prints
@@ -88,8 +87,8 @@ STUCK: Final = (
     "{checkpoint!r} more often, or raise time_limit (--time-limit)"
 )
 KEPT_MEMORY: Final = (
-    "Since 0.7.0, a worker keeps the values of cached functions, and they count towards the memory of its "
-    "later calls. To free a value, call cache_clear() on its function before the call ends."
+    "A worker keeps the values of cached functions, and they count towards the memory of its later calls. "
+    "To free a value, call cache_clear() on its function before the call ends."
 )
 HOME_LOST: Final = (
     "{name} left more in its home folder than the miner keeps, so the next call must fetch it again: "
@@ -132,7 +131,6 @@ class NativeFuture(NetworkFuture[T]):
         self._is_between_attempts = False
         self._may_retry = True
         self.expects_zone = False
-        self.detailed_folder: FolderId | None = None
         """The id of the last attempt's folder, if that has the times of its files."""
         self.resumed: ResumedUnit | None = None
         # `AttemptSeries.order` sets these. The series holds the input, and so goes when the call ends.
@@ -356,13 +354,6 @@ class NativeFuture(NetworkFuture[T]):
             self._kept_folder, note = save_kept_files(result.files, call)
             add_notes(error, [note])
 
-    def _check_miner(self, files: UnitFiles, result: NativeResult, report: CallReport) -> None:
-        """Say once that a miner gives links. The result of an earlier run's unit shows nothing of that."""
-        has_files = files.inputs is not None and files.inputs.folder.size > 0
-        has_details = has_files and result.folder == self.detailed_folder
-        if has_details and not report.has_ordinary_files and files.told.claim(GIVES_LINKS):
-            tell(GIVES_LINKS)
-
     def _check_models(self, call: Call, files: UnitFiles, report: CallReport) -> None:
         if (FileNotSent, self._name) not in files.told and (sentences := _model_advice(call, files)):
             files.told.claim((FileNotSent, self._name))
@@ -418,7 +409,6 @@ class NativeFuture(NetworkFuture[T]):
         result = self._known()
         assert isinstance(result, NativeResult)
         files.report = _report_of(files, folder, report.files(call.command))
-        self._check_miner(files, result, report)
         if files.working_names is not None:
             files.working_names.search_output(stdout)
         try:

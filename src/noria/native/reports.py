@@ -64,7 +64,7 @@ _FORMS: Final = (
     rf"{JOINED_MARK}(?P<joined>[\w+/=]+)",
     rf"(?P<in_place>{IN_PLACE})",
 )
-"""The reports that only the client reads. The forms are exact, because a miner of 0.7.0 quotes nothing."""
+"""The reports that only the client reads. The forms are exact, because old stored logs quote nothing."""
 _HIDDEN: Final = re.compile(rf"(?:\A|\n)(?:{'|'.join(_FORMS)})\n".encode())
 _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SHELL_LOOKUP: Final = re.compile(
@@ -136,7 +136,7 @@ class CallReport:
 
     @property
     def has_ordinary_files(self) -> bool:
-        """Whether the jail has read the details of the call's files, which one of 0.7.0 does not."""
+        """Whether the worker's notes have arrived, and cover folders and modes."""
         return ORDINARY in _worker_notes(self.gone)
 
     def missed(self, *kinds: str) -> list[Miss]:

@@ -12,8 +12,7 @@ from noria.consensus.wire import FieldOutOfRange, Reader, TooManyItems, integer_
 from noria.primitives import rlp
 from noria.primitives.types import HASH_BYTES, ZERO_HASH, Hash32
 
-STATUS_BYTES_MAX: Final = 3 * (HASH_BYTES + 1) + 4 * 9 + 4
-STATUS_2_BYTES_MAX: Final = STATUS_BYTES_MAX + 2 * (HASH_BYTES + 1) + 7
+STATUS_BYTES_MAX: Final = 5 * (HASH_BYTES + 1) + 4 * 9 + 7 + 4
 SPEC_BYTES_MAX: Final = 1 << 20
 """Maximum size of a specification that a node sends. A group's is far smaller."""
 RANGE_BYTES: Final = 16
@@ -56,7 +55,7 @@ class PeerStatus:
     milliseconds
         The node's clock, in milliseconds of Unix time.
     forks
-        The node's schedule in ``status/2``; `None` in ``status/1``.
+        The node's schedule of forks.
     """
 
     genesis_root: Hash32
@@ -65,8 +64,8 @@ class PeerStatus:
     head_slot: int
     head_height: int
     head_root: Hash32
-    milliseconds: int = 0
-    forks: ForkId | None = None
+    milliseconds: int
+    forks: ForkId
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +83,6 @@ def blocks_bytes_max(parameters: ChainParameters) -> int:
 
 def encode_status(status: PeerStatus) -> bytes:
     """Encode a status as an RLP list of its fields in declaration order."""
-    forks = status.forks
     return rlp.encode(
         [
             status.genesis_root,
@@ -94,14 +92,16 @@ def encode_status(status: PeerStatus) -> bytes:
             integer_to_bytes(status.head_height),
             status.head_root,
             integer_to_bytes(status.milliseconds),
-            *([] if forks is None else [forks.past, integer_to_bytes(forks.next_seconds), forks.next]),
+            status.forks.past,
+            integer_to_bytes(status.forks.next_seconds),
+            status.forks.next,
         ]
     )
 
 
-def decode_status(data: bytes, *, has_forks: bool = False) -> PeerStatus:
-    """Decode a ``status/1``, or a ``status/2`` if `has_forks` is set. Raise `InvalidMessage`."""
-    reader = Reader.open(data, "status", max_bytes=STATUS_2_BYTES_MAX if has_forks else STATUS_BYTES_MAX)
+def decode_status(data: bytes) -> PeerStatus:
+    """Decode a status, or raise `InvalidMessage`."""
+    reader = Reader.open(data, "status", max_bytes=STATUS_BYTES_MAX)
     status = PeerStatus(
         genesis_root=Hash32(reader.fixed("genesis_root", HASH_BYTES)),
         final_epoch=reader.integer("final_epoch", 64),
@@ -110,7 +110,7 @@ def decode_status(data: bytes, *, has_forks: bool = False) -> PeerStatus:
         head_height=reader.integer("head_height", 64),
         head_root=Hash32(reader.fixed("head_root", HASH_BYTES)),
         milliseconds=reader.integer("milliseconds", 64),
-        forks=_read_fork_id(reader) if has_forks else None,
+        forks=_read_fork_id(reader),
     )
     reader.close()
     return status

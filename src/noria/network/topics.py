@@ -22,7 +22,6 @@ from noria.network.messages import (
     RANGE_BYTES,
     ROOTS_BYTES_MAX,
     SPEC_BYTES_MAX,
-    STATUS_2_BYTES_MAX,
     STATUS_BYTES_MAX,
     blocks_bytes_max,
 )
@@ -49,7 +48,7 @@ class Topics:
         `noria.consensus.certificates.alarms`.
     evidence
         Topic for slashing evidence, sent as a list with one item.
-    status, status_2, range, roots
+    status, range, roots
         The sync protocols of `noria.network.messages`.
     peers
         The peer exchange protocol of `noria.network.discovery.peer_lists`.
@@ -81,7 +80,6 @@ class Topics:
     key_proof: str
     chunk: str
     spec: str
-    status_2: str
 
 
 def chain_topics(genesis_root: Hash32) -> Topics:
@@ -89,7 +87,6 @@ def chain_topics(genesis_root: Hash32) -> Topics:
     chain = genesis_root.hex()[:16]
     gossip = ("blocks", "transactions", "proofs", "votes", "evidence", "alarms", "contacts")
     requests = (
-        "status",
         "range",
         "roots",
         "peers",
@@ -102,8 +99,8 @@ def chain_topics(genesis_root: Hash32) -> Topics:
     )
     names = (
         *(f"noria/{chain}/{name}/1" for name in gossip),
-        *(f"/noria/{chain}/{name}/1" for name in requests),
         f"/noria/{chain}/status/2",
+        *(f"/noria/{chain}/{name}/1" for name in requests),
     )
     return Topics(*names)
 
@@ -126,7 +123,6 @@ def protocol_specs(topics: Topics, parameters: ChainParameters) -> tuple[Protoco
     answer = blocks_bytes_max(parameters)
     return (
         ProtocolSpec(topics.status, STATUS_BYTES_MAX, STATUS_BYTES_MAX, REQUEST_SECONDS),
-        ProtocolSpec(topics.status_2, STATUS_2_BYTES_MAX, STATUS_2_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.spec, 1, SPEC_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.range, RANGE_BYTES, answer, REQUEST_SECONDS, is_bulk=True),
         # Slow peers could occupy all lookups. Range sync fetches a block that takes longer than this.

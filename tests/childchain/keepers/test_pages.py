@@ -7,9 +7,8 @@ from contextlib import suppress
 import pytest
 
 from noria._core import InvalidProof
-from noria.account.providers.node_errors import CallFailed
 from noria.childchain.replica import kept_pages
-from noria.childchain.replica.kept_pages import KeptDownload, answer_page
+from noria.childchain.replica.kept_pages import KeptDownload, _split_page, answer_page
 from noria.network.state import sources
 from noria.primitives.hexes import format_data
 from tests.childchain.keepers.shop import call_method, proposal_of, silent
@@ -90,40 +89,15 @@ async def test_a_download_continues_where_it_has_failed(lone, proposal, monkeypa
     assert (replica.safe.hash, len(answers)) == (proposal.batch.last_hash, len(set(answers)))
 
 
-async def test_old_nodes_send_whole_batches_one_at_a_time(lone, proposal):
-    asked = []
-    all_asked = asyncio.Event()
-
-    def old(name, blocks):
-        async def ask(method, n, root, *first, kind):
-            asked.append((name, "page" if first else "begins"))
-            if first:
-                if name == "c":
-                    all_asked.set()
-                raise CallFailed(method, -32602, "too many arguments, want at most 2", None)
-            await all_asked.wait()
-            asked.append((name, "ends"))
-            return format_data(blocks)
-
-        return ask
-
-    first_page = answer_page(proposal.blocks, 0)
-    offer(lone, a=old("a", b"junk"), b=old("b", first_page), c=old("c", proposal.blocks))
-    replica = await lone.replica("watcher")
-    assert replica.safe.hash == proposal.batch.last_hash
-    assert [each for each in asked if each[1] != "page"] == [
-        (n, step) for n in "abc" for step in ("begins", "ends")
-    ]
-
-
 async def test_a_damaged_page_never_gives_other_blocks(proposal):
     download = KeptDownload(proposal.batch)
     page = answer_page(proposal.blocks, 0)
-    true = download._extend([], page)
+    download._check([], page)
     choice = random.Random(0)
     for _ in range(1_000):
         at = choice.randrange(len(page))
         damaged = page[:at] + choice.randbytes(choice.randrange(3)) + choice.choice((page[at + 1 :], b""))
         with suppress(InvalidProof):
-            assert download._extend([], damaged) == true
+            download._check([], damaged)
+            assert _split_page(damaged) == _split_page(page)
     assert [answer_page(proposal.blocks, 30), answer_page(b"junk", 0)] == [None, None]

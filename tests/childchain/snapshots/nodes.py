@@ -30,15 +30,6 @@ class Node:
         return "0x" + self.alter.get(part, bytes)(answer).hex()
 
 
-class OldNode(Node):
-    """Knows only the parts of release 0.7.0, and refuses others with its words."""
-
-    async def ask(self, method, part, request, *, kind):
-        if part not in ("offer", "state", "ancestors", "preimages", "messages"):
-            raise ChainAccessError("a snapshot has no such part: ask for one of offer, state")
-        return await super().ask(method, part, request, kind=kind)
-
-
 def flood_code(to) -> bytes:
     """Return initialisation code that withdraws its balance to an account, wei by wei."""
     data = send_call(0, to)

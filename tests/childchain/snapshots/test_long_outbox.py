@@ -21,7 +21,7 @@ from noria.consensus.wire import InvalidMessage
 from noria.execution.system_contracts import GATEWAY, PORTAL
 from noria.primitives import rlp
 from tests.childchain.follower.world import ALICE, MALLORY, NOR, OPERATOR, PAYEE, TERMS
-from tests.childchain.snapshots.nodes import Node, OldNode, contents, finalised, flood, opened, rows, started
+from tests.childchain.snapshots.nodes import Node, contents, finalised, flood, opened, rows, started
 
 pytestmark = pytest.mark.long
 
@@ -51,7 +51,7 @@ async def customer(world, *nodes, name="new", owner=ALICE.address):
     replica.kept.directory = SimpleNamespace(given=nodes)
     await load_snapshot(replica, nodes, may_skip_messages=True)
     await replica.sync()
-    await read_own(replica, owner, print)
+    await read_own(replica, owner)
     return replica
 
 
@@ -106,7 +106,7 @@ async def test_a_second_jump_and_a_second_account_find_their_messages(world):
     assert await Node(replica).server.answer("client", "offer", replica.engine.genesis_hash) == b""
 
 
-async def test_a_node_from_a_snapshot_serves_customers_and_an_old_node_sends_everything(world):
+async def test_a_node_from_a_snapshot_serves_customers(world):
     source = await flooded(world)
     middle = await opened(world, "middle")
     await load_snapshot(middle, [Node(source)])
@@ -114,8 +114,6 @@ async def test_a_node_from_a_snapshot_serves_customers_and_an_old_node_sends_eve
     assert contents(middle) == contents(source)
     replica = await customer(world, Node(middle))
     assert replica.messages() == unclaimed(source)
-    for name in ("other", replica):
-        assert contents(await customer(world, OldNode(source), name=name)) == contents(source)
 
 
 async def test_one_honest_list_suffices_and_false_lists_are_refused(world):

@@ -1,4 +1,4 @@
-"""Snapshots and kept blocks pass in both directions between today's code and a real node of release 0.7.0."""
+"""Snapshots and kept blocks pass in both directions between today's code and a real node of release 0.8.0."""
 
 import asyncio
 from contextlib import ExitStack, asynccontextmanager
@@ -17,7 +17,7 @@ from tests.childchain.keepers.shop import proposal_of
 from tests.childchain.operator.operator_commands import running
 from tests.childchain.operator.shop import serving
 from tests.childchain.snapshots.nodes import busy_history, contents, opened
-from tests.compatibility.released_code import COMMIT_7, unpack_release
+from tests.compatibility.released_code import COMMIT_8, unpack_release
 
 pytestmark = pytest.mark.soak
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.soak
 async def old_follower(parent, folder, *options):
     """Give the client of a follower that runs the release's code."""
     machine = dict.fromkeys(("XDG_DATA_HOME", "XDG_STATE_HOME"), str(folder))
-    machine["PYTHONPATH"] = str(unpack_release(COMMIT_7, folder / "release"))
+    machine["PYTHONPATH"] = str(unpack_release(COMMIT_8, folder / "release"))
     async with RpcServer(Backend(parent.chain, "noria/test"), RpcConfig(port=0)) as server:
         stack = ExitStack()
         command = running(machine | {"NORIA_NODE": server.http_url}, "follow", "1", *options)
@@ -53,7 +53,7 @@ async def test_a_snapshot_passes_through_an_old_node(world, tmp_path, monkeypatc
         async with old_follower(world.parent, tmp_path, "--skip-history", "--child-node", rpc.url) as old:
             assert (await old.given[0].ask("noria_child", kind=dict))["snapshotBatch"] == 5
             replica = await opened(world)
-            assert await load_snapshot(replica, old.given, may_skip_messages=True)
+            assert await load_snapshot(replica, old.given)
     await replica.sync()
     assert contents(replica) == contents(source)
 

@@ -1,6 +1,5 @@
 """A stranger's rows in the table of preimages, and nodes whose lists never end."""
 
-import asyncio
 import itertools
 
 import pytest
@@ -11,10 +10,8 @@ from noria.childchain.snapshots.download import load_snapshot
 from noria.childchain.snapshots.server import SnapshotServer
 from noria.childchain.snapshots.sources import SnapshotUnavailable
 from noria.primitives import rlp
-from noria.primitives.hashes import keccak256
 from noria.primitives.types import ZERO_HASH
-from tests.childchain.follower.world import CHILD
-from tests.childchain.snapshots.nodes import Node, OldNode, busy_history, contents, opened, started
+from tests.childchain.snapshots.nodes import Node, busy_history, contents, opened, started
 
 pytestmark = pytest.mark.long
 SCAN_ROWS = 40
@@ -43,27 +40,11 @@ async def crowded(world, monkeypatch):
     return source, turns
 
 
-@pytest.mark.parametrize("kind", [Node, OldNode])
-async def test_no_turn_reads_more_rows_than_the_limit_for_either_format(world, crowded, kind):
+async def test_no_turn_reads_more_rows_than_the_limit(world, crowded):
     source, turns = crowded
-    replica = await started(world, kind(source))
+    replica = await started(world, Node(source))
     assert max(rows for _, rows in turns) == SCAN_ROWS
     assert contents(replica) == contents(source)
-
-
-async def test_an_old_client_gets_full_pages_and_lets_others_pass(crowded):
-    source, turns = crowded
-    server = SnapshotServer(source)
-    block = source.final.hash
-    page, _ = await asyncio.gather(
-        server.answer("old", "preimages", block + ZERO_HASH), server.answer("new", "ancestors", block)
-    )
-    assert [part for part, _ in turns[:3]] == ["scan", "ancestors", "scan"]
-    (first,) = rlp.decode(page)
-    (last,) = rlp.decode(await server.answer("old", "preimages", block + keccak256(first[-1][1])))
-    needed = source.portal.needed_by(PortalState(source.engine, block, CHILD))
-    assert (len(first), first + last) == (3, [[bytes([kind]), body] for kind, body in needed])
-    assert await server.answer("old", "preimages", bytes(64)) == b""
 
 
 async def test_an_endless_list_is_given_up_and_hides_no_honest_node(world, monkeypatch):

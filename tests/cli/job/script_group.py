@@ -5,7 +5,6 @@ import json
 import subprocess
 import sys
 from dataclasses import dataclass
-from pathlib import Path
 
 import msgspec
 
@@ -21,18 +20,13 @@ WAIT_SECONDS = 400
 HOSTING = ("--native", "--native-scripts", "1")
 
 
-def found(host: Computer, second: Computer, monkeypatch, source: Path) -> None:
-    """Found a group with the real parameters. The `second` founder then runs the Noria in `source`."""
+def found(host: Computer, second: Computer) -> None:
+    """Found a group with the real parameters."""
     creating = host.start("create", "uni", "--machines", "2", *LOCAL, *HOSTING)
     line = line_with(creating, "noria network join").partition(" join ")[2].split()[0]
     joining = second.start("join", line, *LOCAL, "--native")
     for child in (joining, creating):
         assert child.wait(WAIT_SECONDS) == 0, child.communicate()
-    second.output("down")
-    with monkeypatch.context() as patch:
-        patch.setenv("PYTHONPATH", str(source))
-        starting = second.start("up")
-    assert starting.wait(WAIT_SECONDS) == 0, starting.communicate()
 
 
 def join_quick(member: Computer, founder: Computer, *words: str) -> None:

@@ -22,7 +22,6 @@ from tests.cli.job.script_group import (
 )
 from tests.cli.network.computers import Computers, line_with
 from tests.cli.network.computers import computer as computer
-from tests.compatibility.released_code import COMMIT_7, unpack_release
 from tests.native.jails import require_jail
 from tests.native.package_index import files_of
 from tests.native.package_index import publish as publish
@@ -118,7 +117,7 @@ def test_a_script_runs_without_its_laptop_which_collects_its_files_and_money(lap
 
 
 @pytest.mark.soak
-def test_a_script_with_a_package_also_uses_a_miner_of_the_previous_release(
+def test_a_script_with_a_package_also_uses_another_member(
     computer: Computers, publish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     publish("tinyextra", "1")
@@ -126,15 +125,9 @@ def test_a_script_with_a_package_also_uses_a_miner_of_the_previous_release(
         (tmp_path / "site" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "site" / name).write_text(text)
     Path("two_steps.py").write_text(f"import tinyextra\n{TWO_STEPS}")
-    host, old = computer("host"), computer("old")
-    found(host, old, monkeypatch, unpack_release(COMMIT_7, tmp_path))
+    host, other = computer("host"), computer("other")
+    found(host, other)
     laptop = Laptop(computer("laptop"), host)
-
-    before = laptop.money()
-    miners = host.status()["members"]["miners"]
-    refusals = [laptop.run("submit", "--on", each, "--memory", "999GiB", "endless.py") for each in miners]
-    assert sorted("runs a release without" in each.stderr for each in refusals) == [False, True]
-    assert laptop.money() == before
 
     with monkeypatch.context() as patch:
         patch.setenv("PYTHONPATH", str(tmp_path / "site"))
@@ -143,7 +136,7 @@ def test_a_script_with_a_package_also_uses_a_miner_of_the_previous_release(
     assert submitting.wait(WAIT_SECONDS) == 0
     await_log(host, "the script has ended")
     assert calls(host, "ended") > 0
-    assert calls(old, "ended") > 0
+    assert calls(other, "ended") > 0
     laptop.output("collect", job)
     assert Path("results/final.txt").read_text() == final_text(12)
     wait_for(

@@ -122,7 +122,6 @@ def test_only_a_terminal_is_asked_and_a_no_changes_nothing(
     ("is_detached", "at_stop", "at_end"),
     [
         (True, "3 detached calls (2 running, 1 waiting) of job 12", "nowhere until their requester returns"),
-        (None, "It drops their calls when it stops", "If this one is, its calls run nowhere"),
         (False, None, None),
     ],
 )

@@ -13,7 +13,7 @@ from noria._core import MachineFailure
 from noria.cluster.messages import BadReport
 from noria.cluster.native import downloads, offers, runner
 from noria.cluster.native.messages import ARCHIVE_QUERY, QUERY
-from noria.cluster.native.offers import CONDA, MIRROR, features_of, need_of, place_of
+from noria.cluster.native.offers import CONDA, features_of, need_of, place_of
 from noria.jail.conda.locks import conda_need
 from noria.jail.miner.places import unfit_reason
 from tests.cluster.harness import result_of, until
@@ -22,7 +22,7 @@ from tests.native.conda.channel import SUBDIR, Channel
 from tests.native.conda.pythons import add_python
 from tests.native.package_index import publish as publish
 
-ABLE = FEATURES | {MIRROR, CONDA, f"{CONDA}:{SUBDIR}"}
+ABLE = FEATURES | {CONDA, f"{CONDA}:{SUBDIR}"}
 LINE = f"tiny/linux-64/tool-1-0.conda#{'0' * 64}"
 
 
@@ -116,11 +116,11 @@ async def test_an_attempt_s_archives_are_capped(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("features", "line", "remedy"),
     [
-        ({MIRROR, CONDA, "conda:linux-64"}, LINE, ""),
-        ({MIRROR, CONDA, "conda:linux-aarch64"}, LINE.replace("linux-64", "noarch"), ""),
-        ({MIRROR, CONDA, "conda:linux-aarch64"}, LINE, "no processor for conda's linux-64"),
-        ({MIRROR}, LINE, "with the extra conda"),
-        ({f"command:{conda_need([LINE])}"}, LINE.replace("linux-64", "noarch"), "update Noria"),
+        ({CONDA, "conda:linux-64"}, LINE, ""),
+        ({CONDA, "conda:linux-aarch64"}, LINE.replace("linux-64", "noarch"), ""),
+        ({CONDA, "conda:linux-aarch64"}, LINE, "no processor for conda's linux-64"),
+        ((), LINE, "with the extra conda"),
+        ({f"command:{conda_need([LINE])}"}, LINE.replace("linux-64", "noarch"), "with the extra conda"),
     ],
 )
 def test_the_offer_the_refusal_and_the_fleet_agree_on_an_agent(features, line, remedy):

@@ -3,7 +3,6 @@
 import os
 import subprocess
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 import pytest
 
@@ -12,7 +11,6 @@ from tests.cli.command import NORIA
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.cluster.cluster_lab import Lab
-from tests.compatibility.released_code import COMMIT_7, unpack_release
 from tests.native.detached.sleepers import sleeper
 from tests.native.jails import require_jail
 from tests.node.networks import call, wait_for
@@ -95,41 +93,3 @@ def test_a_detached_queue_outlives_its_client_and_its_agent(lab):
     with NativeExecutor("100 NOR", **options) as executor:
         assert [executor.submit(sleeper(4), number).result(SECONDS) for number in range(3)] == [0, 1, 2]
     assert lab.network.log(lab.network.nodes[0]).read_text().count("native_call_ended") == 3
-
-
-@pytest.mark.parametrize("previous", ["miner", "agent"])
-def test_a_call_runs_if_the_miner_or_its_agent_has_the_previous_release(tmp_path, monkeypatch, previous):
-    @contextmanager
-    def release_of(role):
-        with monkeypatch.context() as patch:
-            if role == previous:
-                patch.setenv("PYTHONPATH", str(source))
-            yield
-
-    def report(text):
-        print(text)
-        Path("copy.txt").write_text(Path("rows.txt").read_text())
-        return len(text)
-
-    require_jail()
-    python_runtime()
-    source = unpack_release(COMMIT_7, tmp_path / "release")
-    (tmp_path / "project").mkdir()
-    monkeypatch.chdir(tmp_path / "project")
-    Path("rows.txt").write_text("1,2")
-    with ExitStack() as stack:
-        lab = NativeLab(tmp_path, stack)
-        for name, value in User(lab.network, tmp_path).environment.items():
-            monkeypatch.setenv(name, value)
-        up = ["network", "up", "--agents", "0", "--native", "--dir", lab.network.folder]
-        with lab.without_jail(), release_of("miner"):
-            subprocess.run([*NORIA, *up], check=True, timeout=4 * SECONDS)
-        lab.run("miner", "ticket", "--native", "--output", tmp_path / "ticket")
-        with release_of("agent"):
-            lab.agent("agent")
-        with NativeExecutor(files=["rows.txt"], output="results", **SMALL) as executor:
-            future = executor.submit(report, "hello")
-            assert future.result(SECONDS) == 5
-            assert (future.files["copy.txt"], future.log.strip()) == (b"1,2", "hello")
-            with pytest.raises(ZeroDivisionError):
-                executor.submit(divmod, 1, 0).result(SECONDS)

@@ -4,7 +4,7 @@ import pytest
 
 from noria.cluster.jobqueue.profiles import Profile
 from noria.cluster.messages import SANDBOX
-from noria.cluster.native.offers import MIRROR, features_of, need_of
+from noria.cluster.native.offers import need_of
 from noria.cluster.native.roster import LEARNED_SECONDS, REMEMBER_SECONDS, MachineRoster
 from noria.jail.miner.places import NO_MACHINE, ClusterTotals, largest_shapes, unfit_reason
 from tests.cluster.harness import Clock
@@ -72,16 +72,6 @@ def test_a_batch_job_s_real_offer_replaces_the_guess_for_an_hour(tmp_path, real,
 def test_an_agent_that_is_only_named_like_a_batch_job_says_nothing_about_the_profile(tmp_path):
     roster = MachineRoster(tmp_path / "roster", {WIDE: FEATURES}, profile_of=JOBS.get)
     assert not unfit_reason(places(roster, an_agent("wide-desk", seconds_left=3500, kind=SANDBOX)), a_call())
-
-
-def test_a_mirror_passes_over_an_agent_of_the_previous_release(tmp_path):
-    agents = [an_agent(), an_agent(features=FEATURES | {MIRROR})]
-    call = a_call(folder="/home/ada/study")
-    assert [need_of(call, []).fits(agent.offer) for agent in agents] == [False, True]
-    roster = MachineRoster(tmp_path / "roster", {})
-    assert "too old for mirror" in unfit_reason(places(roster, agents[0]), call)
-    assert not unfit_reason(places(roster, *agents), call)
-    assert MIRROR in features_of((), ())
 
 
 def test_a_program_in_an_added_folder_needs_a_machine_with_that_folder():

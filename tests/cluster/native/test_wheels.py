@@ -14,11 +14,10 @@ from noria._core import MachineFailure
 from noria.cluster.messages import BadReport
 from noria.cluster.native import downloads
 from noria.cluster.native.messages import QUERY, WheelQuery
-from noria.cluster.native.offers import MIRROR
 from noria.jail.packages import NoWheel, Packages
 from noria.jail.protocol.calls import CommandPackages
 from tests.cluster.harness import result_of, until
-from tests.cluster.native.world import FEATURES, GIB, PYTHON, a_call, returned
+from tests.cluster.native.world import GIB, PYTHON, a_call, returned
 from tests.native.package_index import publish  # noqa: F401
 
 ARM = WheelQuery("tiny==1", "3.13.1", "cp313", ("manylinux_2_28_aarch64", "linux_aarch64"))
@@ -33,7 +32,7 @@ async def test_an_agent_gets_a_package_and_its_dependency_from_the_miner(world, 
     monkeypatch.setattr(downloads, "WAIT_SECONDS", 0.1)
     publish("tiny_top", "1", ["tiny_base>=2", 'absent; sys_platform == "win32"'])
     publish("tiny_base", "2", files={"tiny_base.py": "VERSION = 2", "large": os.urandom(1_500_000)})
-    await world.add_agent(features=FEATURES | {MIRROR})
+    await world.add_agent()
     run = world.start("from tiny_base import VERSION as result", python=PYTHON, packages=("tiny-top==1",))
     await until(lambda: run.note.startswith("installing tiny-") or run.done())
     assert not run.done(), run.result()

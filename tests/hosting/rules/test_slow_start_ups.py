@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from noria.hosting.heads import WRITE_BYTES_MAX, Certificate, Roots, Write
 from noria.hosting.host import events as e
-from noria.hosting.host.rules import Member
 from noria.hosting.start_ups import START_PATIENCES, START_SECONDS, UPDATE_SECONDS
 from noria.primitives.hashes import blake3
 from tests.hosting.rules.failing_hosts import idle, ignores_forwarded_writes
@@ -15,17 +14,6 @@ pytestmark = pytest.mark.slow
 CHANGE_SECONDS = TIMING.silence + 3 * BLOCK_SECONDS
 LONGEST = TIMING.patience * START_SECONDS / e.Timing().patience
 """The leader's limit for a start-up, in the world's shorter times."""
-
-
-class ReleasedMember(Member):
-    """The rules of release 0.7.0, which know no grace for an update."""
-
-    _grace = Member._travel
-
-    def _send(self, *arguments, **named):
-        super()._send(*arguments, **named)
-        if self._own.actions and isinstance(last := self._own.actions[-1], e.Send):
-            self._own.actions[-1] = e.Send(last.to, replace(last.note, is_starting=False))
 
 
 def start_slowly(world, **seconds):
@@ -109,26 +97,3 @@ def test_a_leader_cannot_ignore_a_write_for_long_by_claiming_start_ups(claims_fr
     world.submit(B, world.new_write(b"small"))
 
     assert world.run(3 * TIMING.patience + CHANGE_SECONDS + 2, lambda: world.members == (B, C))
-
-
-@pytest.mark.parametrize(
-    ("released", "members"),
-    [((A,), {A, B, C}), ((B,), {A, B, C}), ((A, B), {A, B, C}), ((B, C), {B, C})],
-    ids=["leader", "follower", "leader and follower", "both followers"],
-)
-def test_hosts_of_the_previous_release_at_worst_replace_a_slow_leader(released, members):
-    world = idle()
-    for address in released:
-        world.host(address).member.__class__ = ReleasedMember
-    before = world.judge.newest.roots.state
-    # Such a leader ends every run after half a patience.
-    leading = 0.45 * TIMING.patience if A in released else LONGEST
-    start_slowly(world, A=leading, B=0.45 * TIMING.patience, C=0.45 * TIMING.patience)
-    world.submit(B, new_update(world))
-
-    assert not world.run(3 * TIMING.patience, lambda: not members <= set(world.ledger.seats.term.members))
-    assert set(world.ledger.seats.term.members) == members
-    assert world.judge.newest.roots.state == before
-    after = world.submit(B, world.new_write(b"after"))
-    assert world.run(TIMING.patience, lambda: after)
-    assert after[0].response.split() == [*world.logs[before], b"after"]

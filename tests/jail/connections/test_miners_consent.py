@@ -1,6 +1,5 @@
 """A miner offers and runs only what its owner's list covers, and keeps that list to itself."""
 
-import msgspec
 import pytest
 
 from noria.jail.connections.destinations import AllowList
@@ -25,7 +24,7 @@ async def world(tmp_path, pool, pinned):  # noqa: F811
 
 
 async def offer_for(world, *connect, key=BOSS):
-    return await world.miner.ask(Native(key.sign(native_digest(ROOT, "boss")), "", True, connect), "boss")
+    return await world.miner.ask(Native(key.sign(native_digest(ROOT, "boss")), "", connect), "boss")
 
 
 async def refusals(world, *lists):
@@ -43,12 +42,6 @@ async def test_an_offer_names_the_missing_entries_and_nothing_else_of_the_list(w
     assert (offer.missing, set(offer.connect)) == (missing, {*covered, *missing})
     assert not any(word in encode_message(offer) for word in (b"private", b"127.0.0.9", b"*.hub"))
     assert await declined(offer_for(world, DATABASE, key=STRANGER)) == "not-member"
-
-
-async def test_a_request_without_a_list_and_its_offer_have_no_new_field(world):
-    request = Native(BOSS.sign(native_digest(ROOT, "boss")), "", True)
-    for message in request, await offer_for(world):
-        assert not {"connect", "missing"} & msgspec.to_builtins(message).keys()
 
 
 async def test_a_malformed_list_gets_no_offer(world):

@@ -18,7 +18,6 @@ from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from tests.native.fake_miners import GIB, Miner, Submitted, call_of, ended, native_job
 from tests.native.jails import require_jail
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import virtual
 
 

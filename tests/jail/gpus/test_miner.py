@@ -2,18 +2,17 @@
 
 import time
 
-import msgspec
 import pytest
 
 from noria.jail.gpus.devices import Gpu
 from noria.jail.machine import Ended
 from noria.jail.miner import runs
-from noria.jail.protocol.calls import Call, pack_header
+from noria.jail.protocol.calls import Call
 from noria.jail.protocol.shapes import shape_lack
-from noria.market.messages import Native, Shape, native_digest
+from noria.market.messages import Shape
 from noria.work.units.receipts import Status
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
-from tests.market.miner.fake_chain import BOSS, PRICE, ROOT
+from tests.market.miner.fake_chain import PRICE
 from tests.market.miner.world import a_miner
 from tests.native.miner_world import GIB, RICH, SECOND, World, call
 
@@ -29,11 +28,8 @@ async def world(tmp_path, pool, pinned):  # noqa: F811
         yield made
 
 
-async def test_only_a_client_that_asks_gets_the_new_fields(world):
-    old = msgspec.to_builtins(await world.offer())
-    assert list(old)[1:] == ["cores", "memory_bytes", "storage_bytes", "pythons", "has_command", "kept"]
-    assert b"gpu" not in pack_header(Call(1, GIB, 1, b"", ("true",)))
-    offer = await world.miner.ask(Native(BOSS.sign(native_digest(ROOT, "boss")), "", True), "boss")
+async def test_an_offer_describes_the_gpus(world):
+    offer = await world.offer()
     assert (offer.shapes, offer.gpus, offer.gpu_cores) == ((Shape(4, 4 * GIB, (80 * GIB, 8 * GIB)),), 2, 16)
 
 

@@ -32,7 +32,6 @@ from tests.market.miner.world import a_miner, declined
 from tests.native import miner_world
 from tests.native.fake_miners import Miner, call_of, ended, native_job
 from tests.native.miner_world import RICH, call
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import virtual
 
 world = miner_world.world

@@ -83,8 +83,8 @@ RULES = ClaimRules(WeightRules(UNIT_FUEL_MAX, 256 << 10), pinned=True, public=Tr
 PRICE = 1_000_000
 HEAVY_FUEL = 450_000_000
 PROTOCOL = "/noria/test/work/1"
-TODAY, PREVIOUS, TOO_OLD = "0.8.0", "0.7.0", "0.6.0"
-WELCOME_VERSIONS = {TODAY: WELCOME_VERSION, PREVIOUS: 3, TOO_OLD: 2}
+TODAY, TOO_OLD = "0.8.0", "0.6.0"
+WELCOME_VERSIONS = {TODAY: WELCOME_VERSION, TOO_OLD: 2}
 
 
 def truth(data: bytes, fuel_limit: int, files: bytes | None = None) -> Outcome:

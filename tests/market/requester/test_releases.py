@@ -8,7 +8,7 @@ from noria.market.requester.errors import NoMiners
 from noria.network.errors import RequestRefused
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import PEER_TOO_OLD
-from tests.market.requester.fakes import PREVIOUS, TOO_OLD, FakeMiner, TruthfulRuns, key_of
+from tests.market.requester.fakes import TOO_OLD, FakeMiner, TruthfulRuns, key_of
 from tests.market.requester.job_inputs import right
 from tests.market.requester.jobs import running_job
 from tests.market.requester.old_miners import named  # noqa: F401
@@ -18,7 +18,7 @@ from tests.market.requester.verification.audited_jobs import SlowLink, virtually
 @virtually
 async def test_an_old_miner_gets_no_order_or_voucher_and_is_replaced(named):  # noqa: F811
     old = SlowLink(0, release=TOO_OLD)
-    async with running_job([old, SlowLink(1, release=PREVIOUS)], spare=[SlowLink(2)]) as job:
+    async with running_job([old, SlowLink(1)], spare=[SlowLink(2)]) as job:
         await job.results(units := job.order(b"one", b"two"))
         right(units)
         assert [each.state for each in job.runner.view().assignments] == ["closed", "ready", "ready"]

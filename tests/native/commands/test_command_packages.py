@@ -10,18 +10,16 @@ import msgspec
 import pytest
 
 from noria import NativeExecutor, RunChanged
-from noria.cluster.native.offers import MIRROR, need_of, place_of
+from noria.cluster.native.offers import need_of, place_of
 from noria.jail.machine import MachineFailure
 from noria.jail.packages import Packages
-from noria.jail.programs import HOW_TO_ADD
 from noria.jail.protocol.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
 from noria.jail.protocol.outputs import split_output
 from noria.native.commands.packages import PackageOption, warn_of_missing_packages
 from noria.native.image.origins import ModuleTransferPolicy
-from noria.native.matchmaking.search import upgrade_advice
 from noria.native.reports import CallReport
 from noria.primitives.voice import Once
-from tests.cluster.native.world import FEATURES, an_agent
+from tests.cluster.native.world import an_agent
 from tests.native.jails import Bench, require_jail
 from tests.native.package_index import install, publish  # noqa: F401
 
@@ -39,7 +37,7 @@ def header(packages, *words):
     return PackageOption(ModuleTransferPolicy(packages), is_local=False).added_to(command(*words))
 
 
-def test_packages_travel_in_a_form_that_the_previous_release_takes(install):  # noqa: F811
+def test_packages_travel_in_a_variable(install):  # noqa: F811
     install("tiny", "1", files=dict(PROGRAM))
     call = header(["tiny"], "tiny-tool")
     packed = pack_header(call)
@@ -79,29 +77,12 @@ def test_no_other_content_of_the_variable_reaches_pip(text):
     assert split_input(pack_header(call))[0].packages == ()
 
 
-def test_an_older_agent_gets_only_what_it_can_run_and_no_newer_one_can():
-    old = an_agent(cores=8).offer
-    new = an_agent(cores=4, features=FEATURES | {MIRROR}).offer
+def test_a_machine_needs_a_command_unless_the_packages_bring_it():
+    offer = an_agent().offer
     shell = command("sh").with_packages(CommandPackages("3.12", False, ("tiny==1",)))
     tool = command("tiny-tool").with_packages(CommandPackages("3.12", True, ("tiny==1",)))
-    keeping = msgspec.structs.replace(command("sh"), keep_on_failure=("logs",))
-    assert need_of(shell, [old, new]).features == {"command:sh", MIRROR}
-    assert need_of(msgspec.structs.replace(shell, cores=8), [old, new]).features == {"command:sh"}
-    assert need_of(tool, [old, new]).features == {MIRROR}
-    assert MIRROR in need_of(keeping, [old]).features
-    lacking = [" ".join(place_of(old, math.inf, 1).lacks(call)) for call in (shell, tool, keeping)]
-    assert lacking[0] == ""
-    assert "too old for --packages" in lacking[1]
-    assert "too old for keep_on_failure" in lacking[2]
-
-
-def test_the_refusals_of_an_older_miner_are_explained():
-    tool = command("tiny-tool").with_packages(CommandPackages("3.12", True, ("tiny==1",)))
-    refusal = "this miner has no command 'tiny-tool'"
-    assert "too old to give packages" in upgrade_advice(tool, refusal)[0]
-    assert upgrade_advice(tool, f"{refusal}: {HOW_TO_ADD}") == upgrade_advice(command("a"), refusal) == []
-    refusal = "invalid native call: Object contains unknown field `keep_on_failure`"
-    assert "too old for keep_on_failure" in upgrade_advice(command("a"), refusal)[0]
+    assert [need_of(call, [offer]).features for call in (shell, tool)] == [{"command:sh"}, set()]
+    assert [place_of(offer, math.inf, 1).lacks(call) for call in (shell, tool)] == [[], []]
 
 
 @pytest.mark.long
@@ -117,9 +98,8 @@ def test_a_miner_installs_them_and_keeps_the_packages_of_its_own_python(tmp_path
     (lent / "pyvenv.cfg").write_text(f"home = {Path(sys.executable).resolve().parent}\n")
     bench = Bench(tmp_path / "machine", installer=Packages(tmp_path / "wheels", 1 << 30), paths=(lent,))
 
-    def run(*words, is_served=True, package="tiny==1"):
+    def run(*words, package="tiny==1"):
         call = command(*words).with_packages(CommandPackages("3.99", True, (package,)))
-        call = call if is_served else msgspec.structs.replace(call, packages=())
         ended = bench.machine.start(0, call, memoryview(b""), None, bench.spool).result(120)
         warn_of_missing_packages(words[0], CallReport.parse(ended.log), Once())
         return split_output(ended.output)[0] if ended.status == 0 else ended.log
@@ -129,9 +109,6 @@ def test_a_miner_installs_them_and_keeps_the_packages_of_its_own_python(tmp_path
         assert run("python3", "-c", "import owners, tiny; tiny.main()") == b"the program\n"
         with pytest.raises(MachineFailure, match=r"no command 'absent'.* packages="):
             run("absent")
-        # An agent of an older miner gets the variable, but no wheels.
-        with pytest.warns(RuntimeWarning, match="older release"):
-            assert b"another version" in run("python3", "-c", "import tiny", is_served=False)
         # The second command has the same jail.
         for _ in range(2):
             with pytest.warns(RuntimeWarning, match="could not install them: pip cannot install tiny==2"):

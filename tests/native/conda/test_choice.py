@@ -7,7 +7,7 @@ from noria.market.requester.errors import NoMachine
 from noria.market.requester.status import progress_note
 from noria.native.assignment import state
 from noria.native.matchmaking.search import MinerOffer, choose_miners
-from noria.native.matchmaking.software import MIRROR, has_software, software_lack
+from noria.native.matchmaking.software import has_software, software_lack
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import Miner, Submitted, call_of, config_of, native_job
 from tests.native.virtual_jobs import virtual
@@ -17,14 +17,12 @@ NEED = "conda:conda-forge,lab@linux-64"
 CALL = replace(call_of(), conda=LOCK)
 
 
-async def test_only_a_consenting_miner_of_this_release_fits():
+async def test_only_a_consenting_miner_fits():
     miner = Miner(1)
-    answers = {b"\1" * 20: {MIRROR: False}, b"\2" * 20: {MIRROR: True, NEED: False}}
+    answers = {b"\2" * 20: {NEED: False}}
     offers = {name: MinerOffer(PRICE, miner.machine, software) for name, software in answers.items()}
     arguments = {}, [Submitted(CALL).unit], config_of([miner]).plan, 1
-    with pytest.raises(
-        NoMachine, match=r"(?s)Noria 0\.7, which lacks conda.*--native-conda conda-forge,lab`"
-    ):
+    with pytest.raises(NoMachine, match=r"--native-conda conda-forge,lab`"):
         choose_miners(offers, *arguments)
     willing = {b"\3" * 20: MinerOffer(PRICE, miner.machine, {NEED: True, CALL.command[0]: False})}
     assert choose_miners(offers | willing, *arguments)[0] == willing

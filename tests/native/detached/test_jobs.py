@@ -196,7 +196,7 @@ async def test_a_restarted_miner_gets_its_lost_calls_and_files_without_the_scrip
     group.machines[0].finish(2)
     await group.released(2)
     await group.stop(0)
-    # A miner of release 0.7.0 keeps no orders.
+    # The miner has lost its orders.
     with closing(sqlite3.connect(next(group.world.folder.glob("*/journal.sqlite")))) as journal, journal:
         journal.execute("DELETE FROM stored_order")
     await group.miners[0].start()

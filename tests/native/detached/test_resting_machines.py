@@ -67,16 +67,6 @@ async def test_a_later_script_still_names_the_machines_that_slept_at_the_opening
     assert left_out.endswith(" and 2 more, each of which is asleep or unreachable.")
 
 
-async def test_only_an_older_miner_is_said_to_drop_its_calls(group):
-    await group.start(1)
-    async with group.client([0]) as client:
-        await client.can_leave()
-        assert client.held.remarks == ()
-        (channel,) = (each.channel for each in client.runner.job.lifecycle.roster.current)
-        channel.abilities = replace(channel.abilities, is_current=False)
-        assert f"A restart of {machine_name(group.miners[0].address)} would drop" in client.held.remarks[0]
-
-
 async def test_only_a_request_for_details_learns_that_a_job_is_detached(group, monkeypatch):
     await group.start(1)
     await group.detach([0])

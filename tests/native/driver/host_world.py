@@ -150,7 +150,7 @@ class HostWorld(World):
         return await self.eventually(self.log, lambda log: log.count(f"\n{text}\n") >= count)
 
     async def scripts(self):
-        request = Native(BOSS.sign(native_digest(ROOT, "boss")), wants_scripts=True)
+        request = Native(BOSS.sign(native_digest(ROOT, "boss")))
         return await self.miner.ask(request)
 
 

@@ -1,7 +1,9 @@
 """A miner counts a driver as its owner exactly while the grant lives, against the real contracts."""
 
 import asyncio
+import sqlite3
 from collections.abc import AsyncIterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -10,13 +12,16 @@ from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
+from noria.bindings.sending import TransactionSender
 from noria.market.miner import grants as rules
 from noria.market.miner.admission import Declined
 from noria.market.miner.grants import LIFE_SECONDS_MAX, MISSING_SECONDS, REMEMBERED_SECONDS, Grants
 from noria.market.miner.storage.journal import open_journal
 from noria.native.driver.account import make_grant
+from noria.node.group.admissions import Admissions
+from noria.node.group.issued import FILE, IssuedInvitations
 from noria.primitives.keys import PrivateKey
-from tests.native.driver.group_chain import DAY, HOST, OTHER, WALLET, GroupChain, Submitted
+from tests.native.driver.group_chain import DAY, FOUNDER, HOST, OTHER, WALLET, GroupChain, Submitted
 
 
 class Miner:
@@ -68,6 +73,24 @@ async def test_a_driver_counts_as_its_owner_also_after_a_restart(miner: Miner) -
     assert await miner.serves(script)
     assert miner.grants.principal(script.key.address) == WALLET.address
     assert miner.grants.principal(WALLET.address) is None
+
+
+async def test_an_account_that_release_8_has_admitted_is_expelled_and_keeps_its_grant(
+    miner: Miner, tmp_path: Path
+) -> None:
+    script, _ = await miner.running()
+    account = script.key.address
+    await miner.chain.vote(account, True)
+    with closing(sqlite3.connect(tmp_path / FILE)) as database, database:
+        database.execute("CREATE TABLE drivers (account BLOB PRIMARY KEY, invitation TEXT, terms BLOB)")
+        database.execute("INSERT INTO drivers VALUES (?, 'ada', x'')", (account,))
+    issued = IssuedInvitations(tmp_path)
+    assert issued.poll_expulsions() == [account]
+
+    await Admissions(miner.chain, issued, TransactionSender(miner.chain, FOUNDER))._expel(account)
+    assert not await is_member(miner.chain, account)
+    assert issued.accounts() == []
+    assert await miner.serves(script)
 
 
 async def test_a_grant_lives_while_the_chain_lacks_its_job(miner: Miner) -> None:

@@ -12,7 +12,7 @@ from noria.jail import machine
 from noria.jail.driver import hosting, supervisor, terms
 from noria.jail.protocol.calls import PROGRAM
 from noria.jail.watch import Watch
-from noria.market.messages import AskDetails, Drain, EndJob, activity_digest
+from noria.market.messages import AskActivity, Drain, EndJob, activity_digest
 from noria.market.miner.payment import settlement
 from noria.native.driver.account import make_grant
 from noria.primitives.hashes import keccak256
@@ -89,7 +89,7 @@ async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
     drained = await world.miner.ask(Drain(OWNERS, 0), "owner")
     # Only the other job has a result.
     assert (drained.undelivered, [job.running.cores for job in drained.jobs]) == (1, [0])
-    assert [job.script for job in (await world.miner.ask(AskDetails(OWNERS), "owner")).jobs] == [NAME]
+    assert [job.script for job in (await world.miner.ask(AskActivity(OWNERS), "owner")).jobs] == [NAME]
 
     assert await declined(world.script("delete")) == "running"
     await world.script("stop")

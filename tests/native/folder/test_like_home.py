@@ -9,7 +9,6 @@ import pytest
 from noria import NativeExecutor, SandboxWarning
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.inputs.details import details_of, relocated, with_details
-from noria.native.backend import NativeBackend
 from noria.native.files.details import EARLIER_MAX, CallDetails, note_in_state
 from noria.work.files.manifest import FILES_MAX, Entry, Folder
 from noria.work.files.source import FolderSource
@@ -68,16 +67,6 @@ def test_a_command_lines_files_have_their_times_and_its_folder_keeps_to_mirror(l
     assert noria(*run, "--mirror", *command).stdout == f"5\n{project}/a\n"
     assert f"has results from --mirror in {project}" in noria(*run, *command).stderr
     assert "--mirror needs --native" in noria("job", "run", "--mirror", "a.py").stderr
-
-
-@pytest.mark.long
-def test_a_miner_that_overlooks_the_details_is_named_once(local, monkeypatch, capsys):
-    Path("a").write_text("a")
-    # A miner confirms only details that it can read.
-    monkeypatch.setattr(NativeBackend, "_details", lambda *_: CallDetails(b"unreadable"))
-    with local(files=["a"]) as executor:
-        assert [executor.submit_command(["cat", "a"]).result() for _ in range(2)] == [b"a", b"a"]
-    assert capsys.readouterr().err.count("has given a call its files as links") == 1
 
 
 @pytest.mark.long

@@ -13,7 +13,6 @@ from noria.work.units.receipts import Status
 from tests.market.requester.fakes import content_of
 from tests.native import fake_miners
 from tests.native.fake_miners import CORE_SECOND, Miner, Side, Submitted, call_of, ended, native_job
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import calls, virtual
 
 

@@ -35,7 +35,6 @@ from tests.native.fake_miners import (
     native_job,
     now,
 )
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import calls, miner_of, restart, virtual
 
 CONTENT = b"".join(blake3(b"%d" % number) * (CHUNK // 32) for number in range(60))

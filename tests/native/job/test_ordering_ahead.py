@@ -13,7 +13,6 @@ from noria.native.assignment import state
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
 from tests.native.fake_miners import CORE_SECOND, Miner, Submitted, call_of, ended, native_job, now
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import calls, miner_of, restart, virtual
 
 SHORT = 0.02

@@ -11,7 +11,6 @@ from noria.market.requester.errors import BudgetSpent, JobStalled, TopUpRefused
 from noria.market.requester.lifecycle import top_ups
 from noria.primitives.types import NOR
 from tests.native.fake_miners import CORE_SECOND, Miner, Submitted, call_of, ended, native_job, now
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import calls, virtual
 
 DAYS_3 = 3 * 86_400

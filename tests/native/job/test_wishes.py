@@ -1,10 +1,7 @@
 """A call runs only on the machines, and with the labels, that it asks for."""
 
-import asyncio
 from contextlib import closing
 from functools import partial
-from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -19,21 +16,16 @@ from noria.market.messages import (
 )
 from noria.market.miner import replay
 from noria.market.miner.context import MinerContext
-from noria.market.requester.assignment.connection import AGENT_SECONDS
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.machine_wish import MachineWish
 from noria.native.detached.book import OrderBook
-from noria.native.matchmaking import search
-from noria.native.matchmaking.labels import knows_labels
-from noria.native.matchmaking.search import NativeSearch
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.miner.fake_chain import BOSS
 from tests.market.miner.fake_chain import ROOT as MINERS_ROOT
 from tests.market.miner.world import a_miner
-from tests.market.requester.fakes import PREVIOUS, ROOT, TODAY, key_of
 from tests.native.detached.detached_group import group as group
 from tests.native.detached.world import until
-from tests.native.fake_miners import Chain, Miner, Network, Submitted, call_of, ended, native_job, now
+from tests.native.fake_miners import Miner, Submitted, call_of, ended, native_job
 from tests.native.miner_world import World
 from tests.native.virtual_jobs import miner_of, virtual
 
@@ -76,31 +68,6 @@ async def test_a_call_whose_label_no_miner_has_fails_and_lists_the_labels():
     assert "lacks the label gpu (it has big, ssd)" in str(unit.error)
 
 
-@pytest.mark.parametrize("release", [TODAY, PREVIOUS])
-@virtual
-async def test_only_a_miner_of_this_release_is_asked_for_labels(release):
-    async def respond(request, *_):
-        requests.append(request)
-        return miner.machine
-
-    requests = []
-    miner = Miner(1, release=release, respond=respond)
-    access = SimpleNamespace(genesis_root=ROOT, contact=Chain([miner]).contact)
-    await NativeSearch(access, Network([miner], key_of(9).address), key_of(1)).offer_of(miner.address, "")
-    (request,) = requests
-    assert (b"labels" in encode_message(request)) == (release == TODAY)
-
-
-@virtual
-async def test_a_late_agent_string_counts_and_a_missing_one_holds_up_no_search():
-    connection = SimpleNamespace(agent="")
-    began = now()
-    assert not await knows_labels(connection)
-    assert now() - began == pytest.approx(AGENT_SECONDS)
-    asyncio.get_running_loop().call_later(1, setattr, connection, "agent", TODAY)
-    assert await knows_labels(connection)
-
-
 @pytest.mark.parametrize("labels", [("\x1b[2J",), ("gpu\n",), ("x" * 65,), ("x",) * (LABELS_MAX + 1)])
 def test_an_offer_with_hostile_labels_is_malformed(labels):
     with pytest.raises(MalformedWorkMessage):
@@ -108,12 +75,11 @@ def test_an_offer_with_hostile_labels_is_malformed(labels):
 
 
 @pytest.mark.slow
-async def test_a_miner_sends_labels_only_to_a_client_that_asks_for_them(tmp_path, pool, pinned):  # noqa: F811
+async def test_a_miner_offers_its_labels(tmp_path, pool, pinned):  # noqa: F811
     signature = BOSS.sign(native_digest(MINERS_ROOT, "boss"))
     async with a_miner(tmp_path, pool, pinned, start_native=World().host) as miner:
         miner.service._handler._labels = ("gpu",)
-        assert b"labels" not in encode_message(await miner.ask(Native(signature, "", True), "boss"))
-        assert (await miner.ask(Native(signature, "", True, wants_labels=True), "boss")).labels == ("gpu",)
+        assert (await miner.ask(Native(signature), "boss")).labels == ("gpu",)
 
 
 @pytest.mark.long
@@ -132,7 +98,6 @@ async def test_a_stored_call_does_not_start_where_its_label_was_withdrawn(group,
             "tests.inference.streaming.world.MinerContext", partial(MinerContext, labels=labels)
         )
 
-    monkeypatch.setattr(search, "knows_labels", AsyncMock(return_value=True))
     monkeypatch.setattr(replay, "LOOK_SECONDS", 0.01)
     monkeypatch.setattr(replay, "ALONE_SECONDS", 0)
     wishes = {0: MachineWish(), 1: GPU, 2: MachineWish(labels=frozenset(["ssd"]))}

@@ -49,8 +49,7 @@ def _check(program, seen):
         assert is_withdrawn or future.result()["value"] == number * number
     for step in program.steps:
         call = seen.calls.get(step.number, {})
-        # A miner of 0.7.0 gives read-only files.
-        if call and step.kind != "edit":
+        if call:
             assert ("value" not in call) == (step.kind in FAILING), (step, call)
         for name in ("in_process", "in_jail"):
             if earlier := call.get(name):

@@ -1,14 +1,12 @@
 """Fixtures for tests that need calls to join, however busy the machine is."""
 
-import os
-import subprocess
 from contextlib import contextmanager
 
 import pytest
 
 from noria.client.maps.call_costs import CallCosts
 from noria.native import grouping
-from tests.cli.command import NORIA, noria
+from tests.cli.command import noria
 from tests.native.jails import require_jail
 
 
@@ -24,8 +22,8 @@ def calls_seem_short(monkeypatch):
 
 
 @contextmanager
-def one_miner(home, source=None):
-    """Start a network with one miner, which runs the Noria in the folder `source` if there is one."""
+def one_miner(home):
+    """Start a network with one miner."""
     require_jail()
     place = "--dir", home / "NORIA_NODE"
     words = "network", "up", "--native", "--nodes", "1", "--units", "1", *place
@@ -35,11 +33,7 @@ def one_miner(home, source=None):
         # Beside other tests, a jail with a lower priority would starve.
         patch.setenv("NORIA_NICENESS", "0")
         try:
-            if source is None:
-                up = noria(*words)
-            else:
-                variables = os.environ | {"PYTHONPATH": str(source)}
-                up = subprocess.run([*NORIA, *words], env=variables, capture_output=True, timeout=500)
+            up = noria(*words)
             assert up.returncode == 0, up
             yield
         finally:

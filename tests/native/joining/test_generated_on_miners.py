@@ -6,7 +6,6 @@ import pytest
 
 from noria import NativeExecutor
 from noria.client.receipt_files import verify_receipt
-from tests.compatibility.released_code import COMMIT_7, unpack_release
 from tests.native.joining.comparison import compare
 from tests.native.joining.programs import generate
 from tests.native.joining.settings import calls_seem_short as calls_seem_short
@@ -46,11 +45,3 @@ def test_the_costs_of_the_futures_add_up_to_the_bill(tmp_path):
         assert all(verify_receipt(receipt.encode()).replicas for receipt in receipts)
         assert sum(receipt.cost for receipt in receipts) == int(seen.stats.spent)
     assert runs[1].shared_calls >= 10
-
-
-@pytest.mark.conformance
-def test_a_miner_of_the_previous_release_runs_each_call_once_and_singly(tmp_path):
-    with one_miner(tmp_path, unpack_release(COMMIT_7, tmp_path)):
-        single, joined = compare_with_bills(0, tmp_path / "project", is_itemised=True)
-    assert joined.stats.done == single.stats.done
-    assert sum(future.cost for future in joined.futures.values()) == int(joined.stats.spent)

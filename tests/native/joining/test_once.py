@@ -12,7 +12,6 @@ from noria.jail.lanes import OpenJail
 from noria.jail.process import JailInterrupted
 from noria.jail.protocol.joined import JoinedRun
 from noria.work.errors import NodeFault
-from tests.market.requester.fakes import PREVIOUS, TODAY
 from tests.native.fake_miners import Miner, Submitted, call_of, ended, native_job
 from tests.native.joining.pauses import CALLS, FOREVER, submit_together, warm_executor
 from tests.native.joining.programs import WAIT_SECONDS, until
@@ -152,15 +151,14 @@ def joined_unit(world, *, is_whole=True):
     return shared
 
 
-@pytest.mark.parametrize(("release", "is_whole"), [(TODAY, True), (TODAY, False), (PREVIOUS, True)])
+@pytest.mark.parametrize("is_whole", [True, False])
 @virtual
-async def test_only_a_whole_unit_leaves_and_only_for_a_miner_that_joins(release, is_whole):
-    miner = Miner(1, release=release)
+async def test_only_a_whole_unit_leaves(is_whole):
+    miner = Miner(1)
     async with native_job(miner) as world:
         (shared,) = await ended([joined_unit(world, is_whole=is_whole)])
-        may_leave = is_whole and release == TODAY
-        assert len(miner.begun) == may_leave
-        assert may_leave or isinstance(shared.error, CancelledError)
+        assert len(miner.begun) == is_whole
+        assert is_whole or isinstance(shared.error, CancelledError)
 
 
 @virtual

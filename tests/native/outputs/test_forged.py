@@ -2,7 +2,6 @@
 
 import errno
 import json
-import math
 import os
 import sys
 from pathlib import Path
@@ -16,21 +15,17 @@ from noria.client.files.delivery import outputs as delivery
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.outside import OutsideNames
 from noria.client.files.views import ViewFiles
-from noria.cluster.native.offers import MIRROR, need_of, place_of
 from noria.functions.captured import CannotTravel
 from noria.jail.declared import APPENDIX, LISTING
 from noria.jail.protocol.calls import Call, InvalidCall, pack_header
 from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.native.bootstrap import appendix
 from noria.native.files.declared import save_outputs
-from noria.native.matchmaking.search import upgrade_advice
-from noria.native.matchmaking.software import software_lack
 from noria.primitives.errors import InvalidOption
 from noria.work.errors import MalformedResult
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
-from tests.cluster.native.world import an_agent
 from tests.native.outputs.pipeline import state
 
 CALL = Call(1, 64 << 20, 1, b"", ("true",), outputs=("a",))
@@ -279,15 +274,6 @@ def test_a_full_disk_leaves_the_old_outputs_until_it_has_room(project, monkeypat
 def test_a_miner_refuses_an_abnormal_path(name):
     with pytest.raises(InvalidCall):
         pack_header(msgspec.structs.replace(CALL, outputs=(name,)))
-
-
-def test_peers_of_the_previous_release_get_no_outputs():
-    assert b"outputs" not in pack_header(msgspec.structs.replace(CALL, outputs=()))
-    assert "lacks outputs" in software_lack({"": False}, CALL)
-    assert "too old for outputs" in upgrade_advice(CALL, "Object contains unknown field `outputs`")[0]
-    old = an_agent().offer
-    assert MIRROR in need_of(CALL, [old]).features
-    assert "too old for outputs" in " ".join(place_of(old, math.inf, 1).lacks(CALL))
 
 
 def test_the_worker_knows_the_name_of_the_appendix():

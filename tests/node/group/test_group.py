@@ -33,7 +33,6 @@ from noria.node.group.messages import Founded, Poll, Reply, Request, Waiting
 from noria.node.programs.science import pins_science
 from noria.operate.network.group import allowances
 from noria.primitives.hashes import blake3
-from noria.primitives.releases import PEER_TOO_OLD
 from tests.node.group.founding import BLS, CODE, GROUP, HOST, KEYS, OTHER_KEYS, Room, founder, seat
 
 
@@ -224,17 +223,11 @@ async def test_other_clocks_and_versions_are_noticed(room: Room, offset: int, wo
     assert "runs noria 99.0" in str(other.version_problem())
 
 
-async def test_the_previous_release_suffices_once_a_group_runs_and_an_older_one_is_named(room: Room) -> None:
+async def test_an_inviter_with_another_version_is_named(room: Room) -> None:
     inviter = await room.connect()
-
-    def problem(version: str, running: messages.Running | None) -> str | None:
-        inviter.welcome = msgspec.structs.replace(inviter.welcome, version=version, running=running)
-        return inviter.version_problem()
-
-    running = messages.Running(b"", bytes(32), ())
-    assert problem("0.7.0.dev0", running) is None
-    assert "install the same version" in str(problem("0.7.0.dev0", None))
-    assert problem("0.6.0.dev0", running) == f"{inviter} {PEER_TOO_OLD}"
+    assert inviter.version_problem() is None
+    inviter.welcome = msgspec.structs.replace(inviter.welcome, version="0.8.0")
+    assert "runs noria 0.8.0" in str(inviter.version_problem())
 
 
 def test_the_smallest_job_covers_its_gas_from_the_first_block() -> None:

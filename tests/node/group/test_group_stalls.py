@@ -258,7 +258,7 @@ def test_strangers_that_claim_better_branches_only_delay_the_votes(tmp_path):
             stranger = group.memory.connect(f"stranger{number}")
             status = group.nodes[0].sync.own_status()
             claim = replace(status, head_root=number.to_bytes(32), head_height=status.head_height + 1)
-            await stranger.request("peer0", TOPICS.status_2, encode_status(claim))
+            await stranger.request("peer0", TOPICS.status, encode_status(claim))
             await asyncio.sleep(8)
 
     async def story(group):

@@ -393,7 +393,7 @@ MOODS: Final = (
     "true", "true", "garbage", "spoiled", "cut", "nothing", "long", "silent", "refuses", "gone", "other",
     "backwards", "more", "bare", "old", "ahead",
 )  # fmt: skip
-PROTOCOLS: Final = (TOPICS.status_2, TOPICS.range, TOPICS.roots, TOPICS.peers, BLOBS.name)
+PROTOCOLS: Final = (TOPICS.status, TOPICS.range, TOPICS.roots, TOPICS.peers, BLOBS.name)
 
 
 class Stranger:
@@ -498,7 +498,7 @@ class Stranger:
 
     def _twisted(self, protocol: str, truth: bytes, mood: str) -> bytes:
         chance, forge = self.chance, self._forge
-        if protocol == TOPICS.status_2:
+        if protocol == TOPICS.status:
             status = forge.status(chance, ahead=mood == "ahead")
             return truth if mood == "true" else encode_status(status)
         if protocol not in (TOPICS.range, TOPICS.roots):

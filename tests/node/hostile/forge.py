@@ -391,7 +391,7 @@ class Forge:
     def request(self, chance: random.Random, protocol: str) -> bytes:
         """A well-formed request, often for data that does not exist."""
         height = self._chain.head.node.height
-        if protocol == TOPICS.status_2:
+        if protocol == TOPICS.status:
             return encode_status(self.status(chance))
         if protocol == TOPICS.range:
             first = chance.choice((1, height, height + 1, 10**6, 2**63 - 1, 2**63, 2**64 - 1))

@@ -254,7 +254,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     def _agree(self, mood: str) -> None:
         for who in range(STRANGERS):
-            self.stranger(who).moods.update(dict.fromkeys(PROTOCOLS, mood) | {TOPICS.status_2: "ahead"})
+            self.stranger(who).moods.update(dict.fromkeys(PROTOCOLS, mood) | {TOPICS.status: "ahead"})
 
     @precondition(lambda self: self.strangers)
     @rule(who=WHO, unnoticed=st.booleans())

@@ -179,7 +179,7 @@ async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[No
         return await asyncio.get_running_loop().create_future()  # type: ignore[no-any-return]
 
     async with transport(7, config) as peer:
-        peer.serve(topics.status_2, answer)
+        peer.serve(topics.status, answer)
         peer.serve(topics.range, think)
         await eventually(lambda: any(info.agent for info in peer.peers()))
         # The answer to the node's first question could otherwise overwrite a later claim.
@@ -188,7 +188,7 @@ async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[No
         async def claim(wanted: int) -> None:
             nonlocal height
             height = wanted
-            await peer.request(node.transport.peer_id, topics.status_2, status())
+            await peer.request(node.transport.peer_id, topics.status, status())
 
         yield claim
 

@@ -150,17 +150,15 @@ class Liar:
     def __init__(self, transport: MemoryTransport, root: Hash32, blocks: list[bytes], kind: str) -> None:
         self.kind, self.blocks, self.asked = kind, blocks, 0
         self.askers: set[PeerId] = set()
-        self.status = PeerStatus(root, 0, root, 10**6, 10**6, Hash32(b"\x55" * 32), forks=ForkId())
-        transport.serve(TOPICS.status_2, self.tell)
+        self.status = PeerStatus(root, 0, root, 10**6, 10**6, Hash32(b"\x55" * 32), 0, ForkId())
+        transport.serve(TOPICS.status, self.tell)
         transport.serve(TOPICS.range, self.send)
         transport.serve(TOPICS.roots, self.send_other)
 
     async def tell(self, request: Request) -> bytes:
         if self.kind == "other chain":
             return encode_status(
-                PeerStatus(
-                    Hash32(b"\x66" * 32), 0, Hash32(bytes(32)), 9, 9, Hash32(bytes(32)), forks=ForkId()
-                )
+                PeerStatus(Hash32(b"\x66" * 32), 0, Hash32(bytes(32)), 9, 9, Hash32(bytes(32)), 0, ForkId())
             )
         return b"\xc1\x80" if self.kind == "garbled status" else encode_status(self.status)
 

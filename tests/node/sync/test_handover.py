@@ -10,11 +10,8 @@ from noria.account.providers.light.folder import Memory, read_folder
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.execution.system_contracts import MINER_REGISTRY
-from noria.light.anchors import read_anchor
-from noria.light.messages import GetHeaders
-from noria.light.step_messages import Wanted, decode_answer, encode_wanted
+from noria.light.step_messages import Wanted, encode_wanted
 from noria.network.errors import Refusal
-from noria.network.light import CLIENT_AGENT
 from noria.node.sync.checkpoint import start
 from noria.node.voters import handover_problem, paired_epochs
 from noria.operate.miner.registry.registration import register_call, unbond_call
@@ -198,7 +195,7 @@ def test_a_light_client_returns_after_its_only_miner_has_been_replaced(tmp_path)
 
 
 @pytest.mark.parametrize("has_old_folder", [False, True])
-def test_a_light_client_crosses_the_fork_and_an_outdated_one_is_told_to_update(tmp_path, has_old_folder):
+def test_a_light_client_crosses_the_fork_and_an_outdated_node_is_told_to_update(tmp_path, has_old_folder):
     async def story(world):
         network = world.network
         if has_old_folder:
@@ -211,19 +208,13 @@ def test_a_light_client_crosses_the_fork_and_an_outdated_one_is_told_to_update(t
         await laptop.close()
         assert await (await world.laptop()).balance(address(9))
         assert Memory(tmp_path / "memory").anchor(read_folder(tmp_path / "laptop").rules).proves_handover
-        with pytest.raises(Refusal, match="update Noria"):
-            await world.servers[0].truth(GetHeaders([world.root]))
         assert not world.warnings
 
-        # Without a recent checkpoint, an outdated light client gets as far as that advice. A node does not.
+        # A node whose specification lacks the fork must not start at this checkpoint.
         service = world.steps[world.nodes[0]]
         request = SimpleNamespace(peer="old", data=encode_wanted(Wanted(4, 4, anchor_only=True)))
         with pytest.raises(Refusal, match="update Noria"):
             await service.answer(request)
-        service._transport.peers = lambda: [SimpleNamespace(peer="old", agent=CLIENT_AGENT)]
-        anchor, _ = decode_answer(await service.answer(request))
-        old_rules = replace(world.nodes[0].chain.rules, handover_seconds=None)
-        assert read_anchor(old_rules, anchor).checkpoint.epoch == 4
 
     world = World(tmp_path, 1, win_numerator=1, win_denominator=1)
     world.network.spec = forked(world.network.spec, 2 * EPOCH - 1)

@@ -183,7 +183,7 @@ class Peer:
         ]
         self.delay = 0.0
         self.transport = network.connect(name)
-        self.transport.serve(TOPICS.status_2, self._status)
+        self.transport.serve(TOPICS.status, self._status)
         self.transport.serve(TOPICS.range, self._send)
 
     async def _status(self, request: Request) -> bytes:

@@ -3,12 +3,11 @@
 import asyncio
 
 import pytest
-from msgspec import UNSET, ValidationError, msgpack
+from msgspec import ValidationError, msgpack
 from msgspec.structs import replace
 
 from noria.jail.protocol.shapes import TRANSFER_SECONDS
 from noria.market.messages import Forecast, Start, WaitGroup
-from noria.market.miner import request_handler
 from noria.market.miner.scheduling.backfill import STOP_SECONDS
 from noria.market.miner.scheduling.calls import CallQueue
 from noria.market.miner.scheduling.waits import WaitReason
@@ -229,19 +228,6 @@ async def test_a_miner_that_always_says_soon_cannot_hold_a_call(monkeypatch, is_
         assert orders[liar.key.address] == 1
         assert large.runs[0].machine is honest
         assert large.runs[0].started_at < (700 if is_certain else 1_200)
-
-
-@virtual
-async def test_a_miner_of_the_previous_release_is_asked_for_no_forecast(monkeypatch):
-    monkeypatch.setattr(request_handler, "WELCOME_VERSION", 3)
-    monkeypatch.setattr(UnitScheduler, "forecast", lambda *_: pytest.fail("the job has asked"))
-    async with shared_lab(BRISK) as lab:
-        _, large = await reserve(lab)
-        (miner,) = lab.jobs[-1].runner.lifecycle.roster.current
-
-        assert miner.inbox.next_poll().forecast is UNSET
-        assert miner.report.queue.forecast is UNSET
-        await large.ended.wait()
 
 
 @pytest.mark.parametrize("field", ["starts", "waits"])

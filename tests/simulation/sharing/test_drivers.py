@@ -116,7 +116,7 @@ def cores_of(machine, *users: str) -> int:
 async def test_two_drivers_and_their_owner_together_get_as_many_cores_as_a_colleague():
     async with driver_lab() as (lab, drivers):
         machine = await lab.machine(8)
-        drivers.members.add(key_of("second").address)  # As for older miners.
+        drivers.members.add(key_of("second").address)  # As release 0.8.0 did for some.
         jobs = [await drivers.submit("ada", name) for name in ("first", "second")]
         for job in (*jobs, lab.job("ada"), lab.job("ben")):
             job.sweep(40, 60)

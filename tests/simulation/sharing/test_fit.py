@@ -13,7 +13,6 @@ from noria.native.matchmaking import opening_wait, remembered, software
 from noria.native.matchmaking.search import NativeSearch
 from tests.native.fake_miners import now
 from tests.native.virtual_jobs import virtual
-from tests.simulation.sharing.chain import answering
 from tests.simulation.sharing.lab import BRISK, DAY, HOUR, QUICK, shared_lab
 from tests.simulation.sharing.machines import key_of
 
@@ -74,8 +73,7 @@ async def test_the_first_command_does_not_decide_the_machines():
 
 
 @virtual
-async def test_an_idle_job_learns_that_a_machine_has_lost_a_label(monkeypatch):
-    monkeypatch.setattr("noria.native.matchmaking.search.knows_labels", answering(True))
+async def test_an_idle_job_learns_that_a_machine_has_lost_a_label():
     async with shared_lab(BRISK, 600) as lab:
         machine = await lab.machine(1, labels=("data",))
         job = lab.job("ada")
@@ -98,8 +96,7 @@ async def test_an_idle_job_learns_that_a_machine_has_lost_a_label(monkeypatch):
 
 @pytest.mark.parametrize("seconds", [0.5, 40], ids=["while the job opens", "while calls run"])
 @virtual
-async def test_no_call_begins_on_a_machine_that_has_lost_its_label(monkeypatch, seconds):
-    monkeypatch.setattr("noria.native.matchmaking.search.knows_labels", answering(True))
+async def test_no_call_begins_on_a_machine_that_has_lost_its_label(seconds):
     async with shared_lab(BRISK, 3_600) as lab:
         changed = await lab.machine(1, labels=("data",))
         await lab.machine(2, labels=("data",))

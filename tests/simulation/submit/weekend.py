@@ -12,7 +12,7 @@ These things are not real:
 - Jails only let time pass. The script is a function here, and the wrapper is only its call of `enter`.
 - Consensus is the kernel's model. Finality pauses when a machine leaves, but no branch is lost.
 - The script reads the chain from a node, not as a light client. It reaches its peers without the relay.
-- The wallet has its money from the genesis, not from an invitation. No miner has an older release.
+- The wallet has its money from the genesis, not from an invitation.
 - A power cut loses no write. Jobs have no guard. Nothing parses or prints a command.
 """
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from socket import AF_INET, gaierror
 from typing import Final
 from urllib.parse import urlsplit
@@ -19,10 +18,8 @@ from noria.account.providers.saved_network import load_network
 from noria.bindings.access import ChainAccess, ChainAccessError, NotANode, TransactionResult
 from noria.bindings.members import is_member, read_founders, read_retired
 from noria.market import sponsorship
-from noria.market.messages import Grant
 from noria.market.requester.errors import plain_text
 from noria.market.requester.inside import current_grant
-from noria.market.sponsor_requests import AdmitUntil, SponsorRequest
 from noria.market.sponsorship import (
     Admit,
     Admitted,
@@ -51,7 +48,7 @@ CONFIRM_SECONDS: Final = 120.0
 _REFUSALS: Final = {
     sponsorship.WRONG_CODE: "no longer knows the invitation, so it was probably revoked",
     sponsorship.STORE_UNUSABLE: "cannot read its invitations",
-    NO_METHOD: "runs an older noria or a node without a group",
+    NO_METHOD: "runs a node without a group",
 }
 _Result = Paid | Admitted | Declined | Unconfirmed
 
@@ -110,39 +107,9 @@ async def seek_admission(
     if sponsors is None:
         saved = load_network()
         sponsors = saved.sponsors if saved and saved.genesis_root == access.genesis_root else ()
-    reasons = await _redeem(access, account, sponsors, partial(Admit.signed, account))
-    if await is_member(access, account.address):
-        return None
-    shown = checksum_address(account.address)
-    why = f" ({'; '.join(reasons)})" if reasons else ""
-    return f"{shown} is not a member{why}: ask a founder to run `noria network admit {shown}`"
-
-
-async def seek_admission_until(
-    access: ChainAccess, account: PrivateKey, grant: Grant, sponsors: Sequence[Sponsor]
-) -> str | None:
-    """Make a driver's account a member while its grant lives. Return None, or the reason why it is none.
-
-    It never falls back to `Admit`, which would leave the driver's host a member's key for ever.
-    """
-    reasons = await _redeem(access, account, sponsors, partial(AdmitUntil.signed, account, grant))
-    if await is_member(access, account.address):
-        return None
-    if not sponsors:
-        return "this machine has no invitation"
-    return "; ".join(reasons) or "this machine has not seen the admission's block"
-
-
-async def _redeem(
-    access: ChainAccess,
-    account: PrivateKey,
-    sponsors: Sequence[Sponsor],
-    request_for: Callable[[bytes], SponsorRequest],
-) -> list[str]:
-    """Ask sponsors until one admits an account, and wait for that block. Return the others' reasons."""
     reasons = []
     for sponsor in sponsors:
-        url, outcome = await _request(sponsor, request_for(sponsor.key))
+        url, outcome = await _request(sponsor, Admit.signed(account, sponsor.key))
         if isinstance(outcome, Admitted):
             with suppress(TimeoutError):
                 async with asyncio.timeout(CONFIRM_SECONDS):
@@ -151,7 +118,11 @@ async def _redeem(
                         head = await access.wait_head(head.number, CONFIRM_SECONDS)
             break
         reasons.append(outcome.reason if isinstance(outcome, Declined) else f"{_name(url)} gave no result")
-    return reasons
+    if await is_member(access, account.address):
+        return None
+    shown = checksum_address(account.address)
+    why = f" ({'; '.join(reasons)})" if reasons else ""
+    return f"{shown} is not a member{why}: ask a founder to run `noria network admit {shown}`"
 
 
 def read_outcome(key: bytes, request: bytes, answer: str) -> Outcome:
@@ -164,7 +135,7 @@ def read_outcome(key: bytes, request: bytes, answer: str) -> Outcome:
     return outcome
 
 
-async def _request(sponsor: Sponsor, request: SponsorRequest) -> tuple[str, _Result]:
+async def _request(sponsor: Sponsor, request: Pay | Admit) -> tuple[str, _Result]:
     """Try a sponsor's URLs until one does not decline, and return it with its answer."""
     sealed = seal(sponsor.key, msgspec.json.encode(request), sponsorship.CONTEXT)
     refusals = []

@@ -7,28 +7,20 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.miner_list import PAGE, read_miner_addresses
-from noria.market.messages import (
-    AskActivity,
-    AskDetails,
-    MachineActivity,
-    MalformedWorkMessage,
-    activity_digest,
-)
+from noria.market.messages import AskActivity, MachineActivity, MalformedWorkMessage, activity_digest
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
 from noria.market.requester.errors import plain_text
 from noria.market.requester.transport import requester_transport
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
-from noria.primitives.releases import PEER_TOO_OLD, release_of
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
 ASK_SECONDS: Final = 8.0
 """Enough for a dial through a relay. A machine that is off delays the status by this long at most."""
 NAMES_SECONDS: Final = 2.0
 """Names are a courtesy, so the machines that are off must not hold up a command."""
-DETAILS_RELEASE: Final = (0, 8)
-"""The first release that understands `AskDetails`."""
 
 
 async def ask_machines(
@@ -42,20 +34,6 @@ async def ask_machines(
     return dict(zip(miners, answers, strict=True))
 
 
-async def ask_activity(connection: Connection, signature: bytes, seconds: float) -> MachineActivity:
-    """Return who runs what on a miner, with the details if its release has them. It raises as `ask` does."""
-    # The agent string may arrive only beside the first answer, and an older miner punishes unknown requests.
-    if not _has_details(connection):
-        answer = await connection.ask(AskActivity(signature), MachineActivity, timeout_seconds=seconds)
-        if not _has_details(connection):
-            return answer
-    return await connection.ask(AskDetails(signature), MachineActivity, timeout_seconds=seconds)
-
-
-def _has_details(connection: Connection) -> bool:
-    return (release_of(connection.agent) or (0, 0)) >= DETAILS_RELEASE
-
-
 async def _ask(
     access: ChainAccess, transport: Transport, miner: Address, signature: bytes, seconds: float
 ) -> MachineActivity | str:
@@ -65,7 +43,7 @@ async def _ask(
             if (contact := await access.contact(miner)) is None:
                 return "it is no longer registered"
             await connection.connect(contact)
-            return await ask_activity(connection, signature, seconds)
+            return await connection.ask(AskActivity(signature), MachineActivity, timeout_seconds=seconds)
     except (TimeoutError, NotReachable):
         return "it does not answer"
     except MinerRefused as refusal:

@@ -128,9 +128,8 @@ def _updated(known: KnownMachine, answer: MachineActivity | str) -> KnownMachine
     if isinstance(answer, str):
         # Release 0.7.0 has stored names as they came.
         return msgspec.structs.replace(known, machine=one_line(known.machine))
-    labels = known.labels if answer.labels is None else answer.labels
     # An empty name would make the machine count as unknown, and so put all other names in doubt.
-    return KnownMachine(one_line(answer.machine) or "?", answer.names, labels, known.held)
+    return KnownMachine(one_line(answer.machine) or "?", answer.names, answer.labels, known.held)
 
 
 def recall_names(genesis_root: bytes) -> None:

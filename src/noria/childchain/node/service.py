@@ -152,7 +152,7 @@ class ChildNode:
         """Why the head's state is not the child's present one, if this node lacks a batch."""
         if (missing := self.replica.missing) is None:
             return None
-        # Released clients take the words "not synced" for a temporary refusal.
+        # Clients take the words "not synced" for a temporary refusal.
         return (
             f"this node is not synced, because the blocks of kept batch {missing.batch.n} are missing, and "
             f"its state is that of block {self.chain.head.number}: use another node of the child"

@@ -134,7 +134,7 @@ class ChildMempool(Mempool):
         return gas if gas >= LOW_GAS else gas - sum(self._waiting.values())
 
     def _shortfall(self, transaction: Transaction) -> str:
-        """Name the tip that makes no loss, in the words that released clients parse."""
+        """Name the tip that makes no loss, in the words that clients parse."""
         cost, least_gas = self._measure(transaction)
         needed = -(-cost * self.parent_gas_price // least_gas)
         return (

@@ -22,7 +22,6 @@ from noria.network.state.messages import GONE
 from noria.network.state.sources import Sources
 from noria.primitives import rlp
 from noria.primitives.concurrency.background import loop_time
-from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
@@ -35,8 +34,6 @@ FETCH_SECONDS: Final = 120.0
 SPLIT_BATCHES: Final = 4
 """The batches whose trees a server remembers. An operator commits four at once."""
 MISMATCH: Final = "do not match what the keepers have signed"
-_NO_PAGES: Final = "too many arguments"
-"""The released words with which a node that serves only whole batches refuses a position."""
 _PATH_BYTES: Final = BLOCKS_DEPTH * HASH_BYTES
 _PATH_HEADER: Final = rlp.encode(bytes(_PATH_BYTES))[:-_PATH_BYTES]
 
@@ -79,20 +76,16 @@ class KeptDownload:
         self._blocks: list[_PostedBlock] = []
         self._nodes: dict[PeerId, ChildRpc] = {}
         self._problems: dict[str, str] = {}
-        self._outdated: asyncio.Queue[ChildRpc | None] = asyncio.Queue()
-        """The nodes that serve no pages, and then None once no further ones can be found."""
 
     async def run(self, nodes: Sequence[ChildRpc]) -> bytes:
         """Return the blocks with the batch's root, or raise `ChainAccessError`. The best node is first."""
         self._nodes = {PeerId(node.url): node for node in nodes}
         self._problems = {}
-        self._outdated = asyncio.Queue()
         self.waits = {}
-        ways = (self._fetch_pages, self._fetch_whole)
         try:
             async with asyncio.timeout(FETCH_SECONDS):
-                return await first_success(ways, lambda way: way(), StateUnavailable)
-        except AllFailed as failed:
+                return await self._fetch_pages()
+        except StateUnavailable as failed:
             raise ChainAccessError("; ".join(self._problems.values())) from failed
         except TimeoutError as error:
             raise ChainAccessError(
@@ -103,7 +96,15 @@ class KeptDownload:
     async def request(self, peer: PeerId, protocol: str, data: bytes) -> bytes:
         """Return a node's valid page, or `GONE`. A node that fails is not asked again in this run."""
         page = await self._ask(self._nodes[peer], int.from_bytes(data))
-        return page if page and await self._check(peer, self._blocks, page) else GONE
+        if not page:
+            return GONE
+        # `Sources` would log a liar at each of a follower's attempts, so it gets only valid pages.
+        try:
+            await asyncio.to_thread(self._check, self._blocks, page)
+        except InvalidProof as error:
+            self.score(peer, 0, str(error))
+            return GONE
+        return page
 
     def score(self, peer: PeerId, delta: float, reason: str) -> None:
         """Note that a node's bytes are invalid."""
@@ -112,40 +113,18 @@ class KeptDownload:
     async def _fetch_pages(self) -> bytes:
         sources = Sources(self, lambda: self._nodes, FETCH_SECONDS)
         sources.turn_to(f"the blocks of batch {self.batch.n}")
-        try:
-            while len(self._blocks) < self.batch.count:
-                first = len(self._blocks).to_bytes(8)
-                self._blocks = self._blocks + await sources.fetch("", first, _split_page)
-        finally:
-            self._outdated.put_nowait(None)
+        while len(self._blocks) < self.batch.count:
+            first = len(self._blocks).to_bytes(8)
+            self._blocks = self._blocks + await sources.fetch("", first, _split_page)
         return b"".join(each.posted for each in self._blocks)
 
-    async def _fetch_whole(self) -> bytes:
-        """Ask the nodes that serve no pages one at a time, because a slow line carries only one batch."""
-        while (node := await self._outdated.get()) is not None:
-            answer = await self._ask(node)
-            if answer and await self._check(PeerId(node.url), [], answer) == self.batch.count:
-                return answer
-        raise StateUnavailable("no node serves the whole batch")
-
-    async def _check(self, peer: PeerId, earlier: list[_PostedBlock], page: bytes) -> int:
-        """Return the number of blocks up to a page's end, or 0 if it is invalid.
-
-        `Sources` would log a liar at each of a follower's attempts, so it gets only valid pages.
-        """
-        try:
-            return len(await asyncio.to_thread(self._extend, earlier, page))
-        except InvalidProof as error:
-            self.score(peer, 0, str(error))
-            return 0
-
-    async def _ask(self, node: ChildRpc, *first: int) -> bytes:
+    async def _ask(self, node: ChildRpc, first: int) -> bytes:
         root = format_data(self.batch.blocks_root)
         began = loop_time()
         longest = self.waits.get(node.url, 0)
         self.waits[node.url] = FETCH_SECONDS  # It stays so if the run ends before this call.
         try:
-            answer = await node.ask("noria_keptBlocks", self.batch.n, root, *first, kind=str | None)
+            answer = await node.ask("noria_keptBlocks", self.batch.n, root, first, kind=str | None)
             if answer is None:
                 self._problems[node.url] = f"{node.url} lacks them"
             elif found := parse_data(answer, max_bytes=MAX_KEPT_BYTES):
@@ -154,16 +133,14 @@ class KeptDownload:
                 self.score(PeerId(node.url), 0, "a page is empty")
         except ChainAccessError as error:
             self._problems[node.url] = str(error)
-            if first and _NO_PAGES in str(error):
-                self._outdated.put_nowait(node)
         except ValueError:
             self._problems[node.url] = f"the answer of {node.url} is malformed or too long"
         finally:
             self.waits[node.url] = max(longest, loop_time() - began)
         return GONE
 
-    def _extend(self, earlier: list[_PostedBlock], page: bytes) -> list[_PostedBlock]:
-        """Return the earlier blocks with those of the next page, or raise `InvalidProof`."""
+    def _check(self, earlier: list[_PostedBlock], page: bytes) -> None:
+        """Raise `InvalidProof` unless a page continues the earlier blocks."""
         start = _blocks_start(page)
         is_last = start == 0
         try:
@@ -180,7 +157,6 @@ class KeptDownload:
         root = tree.root() if is_last else _root(tree, blocks[-1].leaf, page[len(_PATH_HEADER) : start])
         if root != self.batch.blocks_root:
             raise InvalidProof("a page does not match the batch's root")
-        return blocks
 
 
 def _blocks_start(page: bytes) -> int:

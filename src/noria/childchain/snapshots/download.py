@@ -255,7 +255,7 @@ class _Jump:
         try:
             await fetch_prefixes(replica, self._peers, known, state, inner, self._report)
         except StateUnavailable:
-            # The nodes may be too old or lie, or a root is false. Only the messages tell these apart.
+            # The nodes may lie, or a root is false. Only the messages tell these apart.
             return False
         replica.outbox.skip_from(max(known, whole))
         return True

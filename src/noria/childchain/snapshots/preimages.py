@@ -8,15 +8,13 @@ why a node also sends the addresses of such counters and amounts.
 A request is a block's hash and the hash after which to continue, or zeros. An answer to ``scan`` is
 ``rlp([[[kind, preimage], …], hash after which to continue])``, in the order of the hashes. The last has no
 hash. Every account that has ever used `Portal` is a row of the server's table, so a scan may find nothing.
-
-An answer to the older part ``preimages`` is ``rlp([[[kind, preimage], …]])``, and only the last is not full.
 """
 
 from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -39,18 +37,10 @@ from noria.childchain.replica.portal_state import (
     slot_of,
 )
 from noria.childchain.replica.pruning import HOLD_SECONDS
-from noria.childchain.snapshots.sources import (
-    ANSWER_BYTES_MAX,
-    BODY_BYTES_MAX,
-    PREIMAGES,
-    SCAN,
-    SCAN_ROWS,
-    RpcPeers,
-)
+from noria.childchain.snapshots.sources import ANSWER_BYTES_MAX, BODY_BYTES_MAX, SCAN, SCAN_ROWS, RpcPeers
 from noria.consensus.wire import Reader
 from noria.network.peers import PeerId
 from noria.network.state.errors import StateUnavailable
-from noria.network.state.messages import GONE
 from noria.primitives import rlp
 from noria.primitives.disk.databases import transaction
 from noria.primitives.hashes import keccak256
@@ -91,20 +81,6 @@ def answer_scan(records: PortalRecords, state: PortalState, after: bytes) -> byt
     return rlp.encode([rows, after])
 
 
-async def answer_preimages(scan: Callable[[bytes], Awaitable[bytes]], request: bytes) -> bytes:
-    """Fill a page from as many scans as it needs. Each waits for its turn, so other clients are served."""
-    rows: list[tuple[int, bytes]] = []
-    while len(rows) < PAGE_PREIMAGES:
-        if (answer := await scan(request)) == GONE:
-            return GONE
-        page = _decode(SCAN, answer)
-        rows += page.rows
-        if not page.end:
-            break
-        request = request[:HASH_BYTES] + page.end
-    return rlp.encode([[[rlp.integer_to_bytes(kind), body] for kind, body in rows[:PAGE_PREIMAGES]]])
-
-
 async def fetch_preimages(
     replica: Replica, peers: RpcPeers, first: PeerId, state: PortalState, progress: Progress
 ) -> None:
@@ -137,7 +113,6 @@ class _NodeScan:
         self._peers = peers
         self._state = state
         self._sources = peers.sources(_SUBJECT, peer)
-        self._part = SCAN
         self._after: bytes = ZERO_HASH
         self._count = 0
         # No node promises to keep the state for longer.
@@ -159,14 +134,8 @@ class _NodeScan:
 
     async def _fetch(self) -> _PreimagePage:
         self._sources.turn_to(_SUBJECT)  # The turns of other nodes must not use up its patience.
-        verify = partial(_verify, self._state, self._after, self._part)
-        try:
-            return await self._sources.fetch(self._part, self._state.block_hash + self._after, verify)
-        except StateUnavailable:
-            if self._part == PREIMAGES or self.peer not in self._peers.outdated:
-                raise
-        self._part = PREIMAGES
-        return await self._fetch()
+        verify = partial(_verify, self._state, self._after)
+        return await self._sources.fetch(SCAN, self._state.block_hash + self._after, verify)
 
     def _store(self, page: _PreimagePage) -> None:
         records = self._replica.portal
@@ -178,22 +147,19 @@ class _NodeScan:
                     records.put(PreimageKind.ACCOUNT, asked.refund_to)
 
 
-def _decode(part: str, answer: bytes) -> _PreimagePage:
+def _decode(answer: bytes) -> _PreimagePage:
     fields = Reader.open(answer, "preimages", max_bytes=ANSWER_BYTES_MAX)
     rows = [
         (row.integer("kind", 8), row.blob("preimage", max_bytes=BODY_BYTES_MAX))
         for row in fields.lists("preimages", max_items=PAGE_PREIMAGES)
     ]
-    if part == SCAN:
-        end = fields.blob("end", max_bytes=HASH_BYTES)
-    else:
-        end = keccak256(rows[-1][1]) if len(rows) == PAGE_PREIMAGES else b""
+    end = fields.blob("end", max_bytes=HASH_BYTES)
     fields.close()
     return _PreimagePage(rows, end)
 
 
-def _verify(state: PortalState, after: bytes, part: str, answer: bytes) -> _PreimagePage:
-    page = _decode(part, answer)
+def _verify(state: PortalState, after: bytes, answer: bytes) -> _PreimagePage:
+    page = _decode(answer)
     last = after
     for kind, body in page.rows:
         if keccak256(body) <= last or not state.needs(kind, body):

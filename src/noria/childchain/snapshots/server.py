@@ -16,18 +16,8 @@ from noria.childchain.snapshots.account import answer_account
 from noria.childchain.snapshots.offers import encode_offer
 from noria.childchain.snapshots.outbox import answer_messages
 from noria.childchain.snapshots.prefixes import answer_prefixes
-from noria.childchain.snapshots.preimages import answer_preimages, answer_scan
-from noria.childchain.snapshots.sources import (
-    ACCOUNT,
-    ANCESTORS,
-    MESSAGES,
-    NO_SUCH_PART,
-    OFFER,
-    PREFIXES,
-    PREIMAGES,
-    SCAN,
-    STATE,
-)
+from noria.childchain.snapshots.preimages import answer_scan
+from noria.childchain.snapshots.sources import ACCOUNT, ANCESTORS, MESSAGES, OFFER, PREFIXES, SCAN, STATE
 from noria.network.errors import Refusal
 from noria.network.state.answers import ReadQueue, answer_ancestors, answer_state
 from noria.network.state.messages import GONE, PART_NAME_BYTES_MAX, PARTS_MAX
@@ -35,7 +25,7 @@ from noria.primitives.disk.databases import open_database
 from noria.primitives.types import HASH_BYTES
 
 REQUEST_BYTES_MAX: Final = HASH_BYTES + PARTS_MAX * PART_NAME_BYTES_MAX
-_PARTS: Final = (OFFER, STATE, ANCESTORS, SCAN, PREIMAGES, MESSAGES, PREFIXES, ACCOUNT)
+_PARTS: Final = (OFFER, STATE, ANCESTORS, SCAN, MESSAGES, PREFIXES, ACCOUNT)
 
 
 class SnapshotServer:
@@ -48,7 +38,7 @@ class SnapshotServer:
     async def answer(self, client: str, part: str, request: bytes) -> bytes:
         """Return a part, or no bytes if it is missing. Raise `Refusal` for a bad or excessive request."""
         if part not in _PARTS:
-            raise Refusal(f"{NO_SUCH_PART}: ask for one of {', '.join(_PARTS)}")
+            raise Refusal(f"a snapshot has no such part: ask for one of {', '.join(_PARTS)}")
         if len(request) > REQUEST_BYTES_MAX:
             raise Refusal(f"a request for a snapshot has at most {REQUEST_BYTES_MAX:,} bytes")
         if self._replica.history.database.in_transaction:
@@ -57,8 +47,6 @@ class SnapshotServer:
             return GONE
         if part == OFFER:
             self._replica.retention.hold(final.batch.last)
-        if part == PREIMAGES:
-            return await answer_preimages(partial(self.answer, client, SCAN), request)
         # A client that hangs up must not free its turn while its thread still runs.
         return await asyncio.shield(self._queue.answer(partial(self._read, final, part), client, request))
 

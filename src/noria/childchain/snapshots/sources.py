@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 
 from noria.bindings.access import ChainAccessError
 from noria.childchain.replica.store import ReplicaError
-from noria.network.errors import AnswerMalformed, ProtocolUnsupported, RequestRefused
+from noria.network.errors import AnswerMalformed, RequestRefused
 from noria.network.peers import PeerId
 from noria.network.state.messages import PARTS_BYTES_MAX, protocols
 from noria.network.state.sources import Sources
@@ -17,14 +17,11 @@ from noria.primitives.types import ZERO_HASH
 OFFER: Final = "offer"
 STATE: Final = "state"
 ANCESTORS: Final = "ancestors"
-PREIMAGES: Final = "preimages"
 SCAN: Final = "scan"
 MESSAGES: Final = "messages"
 PREFIXES: Final = "prefixes"
 ACCOUNT: Final = "account"
 """The first arguments of ``noria_snapshot``."""
-NO_SUCH_PART: Final = "a snapshot has no such part"
-"""These words of a refusal are released. Only they show that a node is too old for a part."""
 SCAN_ROWS: Final = 10_000
 """The most rows that a server reads in one turn, however many a stranger has added. They take about 0.3 s."""
 BODY_BYTES_MAX: Final = 4_384
@@ -57,14 +54,11 @@ class RpcPeers:
     ----------
     problems
         The last failure of each node.
-    outdated
-        The nodes that have not known a part.
     """
 
     def __init__(self, nodes: Sequence[ChildRpc]) -> None:
         self._nodes = {PeerId(node.url): node for node in nodes}
         self.problems: dict[PeerId, str] = {}
-        self.outdated: set[PeerId] = set()
 
     def ids(self) -> list[PeerId]:
         """Return all nodes."""
@@ -90,9 +84,6 @@ class RpcPeers:
             answer = await self._nodes[peer].ask("noria_snapshot", part, format_data(data), kind=str)
             return parse_data(answer, max_bytes=PARTS_BYTES_MAX if part == STATE else ANSWER_BYTES_MAX)
         except ChainAccessError as error:
-            if NO_SUCH_PART in str(error):
-                self.outdated.add(peer)
-                raise ProtocolUnsupported(str(error)) from error
             self.problems[peer] = str(error)
             raise RequestRefused(str(error)) from error
         except ValueError as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 from collections.abc import Collection, Sequence
 from pathlib import Path, PurePosixPath
@@ -25,11 +24,6 @@ from noria.jail.protocol.shapes import spare_seconds
 
 FEATURES_MAX: Final = 16_384 - ENTRIES_MAX
 """What an offer holds beside the longest list of destinations."""
-MIRROR: Final = "mirror"
-"""The feature of a jail that knows `Call.folder`, `keep_on_failure`, `outputs` and commands' packages.
-
-An agent of 0.7.0 could not read an order with one of the first three, and runs a command without packages.
-"""
 CONDA: Final = "conda"
 """The feature of a jail that installs conda packages. ``conda:SUBDIR`` then names its processor.
 
@@ -41,7 +35,7 @@ _VERSIONS: Final = tuple(f"3.{minor}{build}" for minor in range(11, 40) for buil
 def features_of(paths: Sequence[Path], pythons: Sequence[Path]) -> frozenset[str]:
     """Return the Pythons, added folders and commands that a jail has. Reads the disk."""
     view = View(paths, pythons, ())
-    features = [MIRROR, *(f"python:{version}" for version in view.pythons)]
+    features = [f"python:{version}" for version in view.pythons]
     if has_rattler() and own_subdir():
         features += [CONDA, f"{CONDA}:{own_subdir()}"]
     features += [f"path:{os.path.normpath(path.absolute())}" for path in paths]
@@ -84,7 +78,6 @@ def place_of(offer: Offer, seconds: float, count: int, channels: Collection[str]
         seconds,
         count,
         offer.allowed,
-        MIRROR in offer.features,
         bool(subdir),
     )
 
@@ -98,12 +91,8 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
     else:
         folders = [f"path:{folder}" for folder in PurePosixPath(call.command[0][:300]).parents]
         features = [each for each in folders if any(each in offer.features for offer in offers)][:1]
-    # Every machine that installs conda packages also gives a command its wheels.
-    wants_wheels = call.command_packages is not None and not call.conda
-    if wants_wheels and any(_gives_packages(offer, call) for offer in offers):
-        features = [MIRROR, *features] if call.machine_program else [MIRROR]
-    if call.folder or call.keep_on_failure or call.outputs:
-        features.append(MIRROR)
+    if call.command_packages is not None and not (call.conda or call.machine_program):
+        features = []  # The packages may bring the program.
     if call.conda:
         subdirs = {CondaArchive.of(line).subdir for line in call.conda} - {NOARCH}
         features += [CONDA, *(f"{CONDA}:{each}" for each in subdirs)]
@@ -117,8 +106,3 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
         features=frozenset(features),
         connect=parse_destinations(call.connect),
     )
-
-
-def _gives_packages(offer: Offer, call: Call) -> bool:
-    """Return whether a machine can run a command with its packages. If none can, an older one may try."""
-    return MIRROR in offer.features and not place_of(offer, math.inf, 1).lacks(call)

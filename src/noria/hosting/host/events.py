@@ -94,7 +94,6 @@ class Note(Struct, frozen=True, array_like=True):
     `time` is its Unix time, and `promise` is from its record. `silence` is how long the echo's promise lasts.
     The `courier` sends `write_name` and `forward_name` in place of large writes.
     A sender that `is_starting` runs an update, whose start-up may take longer than a request.
-    A new field must come last, where the previous release ignores it.
     """
 
     term: Word

@@ -569,7 +569,7 @@ class Member:
     def _run(self, job: _OpenRun) -> None:
         self._job = job
         self._job_since = self._own.now
-        # A leader of release 0.7.0 announces no update, but its proposal shows one.
+        # A proposal that another follower has passed on may arrive before the leader's own note.
         if job.write and job.write.update:
             self._is_starting = True
         head = job.base.head

@@ -1,7 +1,7 @@
 """How a version keeps its home folder, and what an owner is told of files that will not last.
 
 A kept home folder lies in ``/data``, and so counts towards that folder's limit. It is therefore an option.
-The version sets it with variables, which hosts of release 0.7.0 obey too.
+The version sets it with variables.
 """
 
 from __future__ import annotations

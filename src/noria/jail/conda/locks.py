@@ -68,7 +68,7 @@ def channels_of(lock: Iterable[str]) -> set[str]:
 def conda_need(lock: Sequence[str]) -> str:
     """Return the name under which a client asks for consent, such as ``conda:bioconda,conda-forge@linux-64``.
 
-    It takes the place of a command in the request for an offer. A miner of release 0.7 has no such command.
+    It takes the place of a command in the request for an offer.
     """
     channels = sorted(channels_of(lock))
     subdirs = sorted({CondaArchive.of(line).subdir for line in lock} - {NOARCH})

@@ -21,7 +21,7 @@ from noria.work.units.logs import OnLog
 
 REASON_LENGTH_MAX: Final = 400
 NO_MACHINE: Final = "has no machine for native calls: its owner can start `noria agent --native`"
-NO_INSTALLER: Final = "cannot install conda packages (its owner can update Noria there, with the extra conda)"
+NO_INSTALLER: Final = "cannot install conda packages (its owner can install Noria there with the extra conda)"
 
 
 class QueuedRun(Run):
@@ -87,8 +87,6 @@ class MachineProfile:
         How many such machines add to the miner's totals.
     allowed
         The destinations that it can reach. The host also checks the miner's own list.
-    can_mirror
-        Whether it runs calls with a `Call.folder` or `Call.keep_on_failure`, and gives commands packages.
     can_install_conda
         Whether it has the software for that. `has_command` answers for the channels and the processor.
     """
@@ -101,7 +99,6 @@ class MachineProfile:
     seconds: float = math.inf
     count: int = 1
     allowed: AllowList = field(default_factory=AllowList)
-    can_mirror: bool = True
     can_install_conda: bool = True
 
     @property
@@ -116,17 +113,13 @@ class MachineProfile:
         if call.python and call.python not in self.pythons:
             reasons.append(f"has no Python {call.python}")
         # A program with a path may be one of the call's files.
-        program = call.machine_program if self.can_mirror or call.conda else "".join(call.command[:1])
+        program = call.machine_program
         if program and "/" not in program and not self.has_command(program):
-            remedy = HOW_TO_ADD if call.machine_program else "its agent is too old for --packages"
-            reasons.append(f"has no command {program[:100]!r} ({remedy})")
+            reasons.append(f"has no command {program[:100]!r} ({HOW_TO_ADD})")
         if call.conda and not self.has_command(need := conda_need(call.conda)):
             reasons.append(self._conda_lack(need))
         if call.connect and (missing := self.allowed.missing(call.connect)):
             reasons.append(not_allowed(missing))
-        if (call.folder or call.keep_on_failure or call.outputs) and not self.can_mirror:
-            option = "mirror" if call.folder else "outputs" if call.outputs else "keep_on_failure"
-            reasons.append(f"has an agent that is too old for {option} (its owner can update Noria there)")
         if call.seconds + spare_seconds(call) > self.seconds:
             longest = max(0, int(self.seconds) - spare_seconds(call))
             reasons.append(f"allows a time limit of {longest:,} s, not {call.seconds:,} s")

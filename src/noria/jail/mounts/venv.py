@@ -18,7 +18,7 @@ from noria._core import MachineFailure
 from noria.jail.interpreter import describe
 from noria.jail.mounts.view import Python, View
 from noria.jail.protocol.calls import Call
-from noria.jail.protocol.notes import PACKAGED, UNPACKAGED, connection_lines, miss_line
+from noria.jail.protocol.notes import UNPACKAGED, connection_lines
 
 PREFIX_FOLDERS: Final = ("share", "etc", "include")
 """pip puts these beside the packages, but programs such as Jupyter seek them below ``sys.prefix``."""
@@ -89,7 +89,7 @@ class CommandEnvironment:
     are_own: bool
 
     def create(self, call: Call) -> tuple[list[Path], bytes]:
-        """Return the jail's folders of packages, and the lines that tell the client what the command has got.
+        """Return the jail's folders of packages, and the lines that tell the client what the command lacks.
 
         The machine's interpreter gets the packages. If it cannot, it stays as it is, and the client's version
         gets them under its own name. If that fails too, a command that the machine has runs without them.
@@ -99,7 +99,7 @@ class CommandEnvironment:
         problem = ""
         if kept:
             try:
-                return self._with(self._machines_python(kept), kept), miss_line(PACKAGED, [""])
+                return self._with(self._machines_python(kept), kept), b""
             except MachineFailure as error:
                 problem = str(error)
         python = self._clients_python(call.command_packages.python)
@@ -109,7 +109,7 @@ class CommandEnvironment:
             if not self.view.has_command(call.command[0]):
                 raise
             return [], _lack_line("", problem or str(error))
-        return folders, _lack_line(python.version, problem) if kept else miss_line(PACKAGED, [""])
+        return folders, _lack_line(python.version, problem) if kept else b""
 
     def _machines_python(self, name: str) -> Python:
         python = _python_at(self.view.find_command(name) or "")

@@ -57,7 +57,7 @@ JAILS_VARIABLES: Final = frozenset({"HOME", "PATH", "PYTHONHOME", "PYTHONPATH", 
 REPLICATED_VARIABLE: Final = "NORIA_REPLICATED"
 """With it, a miner tells its machine or agent that a call's process ids must equal those of its replicas."""
 PACKAGES_VARIABLE: Final = "NORIA_PACKAGES"
-"""Holds a command's `CommandPackages`. A miner of release 0.7.0 overlooks it, and still runs the command."""
+"""Holds a command's `CommandPackages`."""
 TRACER_VARIABLE: Final = "NORIA_TRACER"
 """With it, a call's jail offers `noria.jail.tracer`."""
 KEPT_PATHS_MAX: Final = 64

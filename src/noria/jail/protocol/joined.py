@@ -1,8 +1,8 @@
 """Several calls in one unit: their form in its payload and its log, and a machine's account of them.
 
-The unit is its first call's own, with a further section, which a miner of 0.7.0 overlooks. A machine runs
-each call as it would run a unit. `docs/protocol/native.md` says which one is the *last*, whose outcome is the
-unit's. The outcomes of the earlier ones form the log's first line, which also travels while the unit runs.
+The unit is its first call's own, with a further section. A machine runs each call as it would run a unit.
+`docs/protocol/native.md` says which one is the *last*, whose outcome is the unit's. The outcomes of the
+earlier ones form the log's first line, which also travels while the unit runs.
 """
 
 from __future__ import annotations

@@ -9,10 +9,7 @@ from typing import Final
 from noria.native.bootstrap.misses import MISSED, TEXT_MAX
 
 DROPPED: Final = "dropped"
-"""A kind of miss: a failed attempt wrote this file outside its checkpoint.
-
-Each failed attempt with a checkpoint also has such a row without a name, which clients of 0.7.0 expect.
-"""
+"""A kind of miss: a failed attempt wrote this file outside its checkpoint."""
 REFUSED: Final = "refused"
 """A kind of miss: the relay refused this name. The row's reason is a sentence with the remedy."""
 UNDELIVERED: Final = "undelivered"
@@ -21,8 +18,6 @@ ZONED: Final = "zoned"
 """The kind of the row which confirms that a command has got the time zone of its hints."""
 LARGE_HOME: Final = "large home"
 """The kind of the row which says that the jail has ended, because its home was too large to keep."""
-PACKAGED: Final = "packaged"
-"""The kind of the row which confirms that a command has got its packages."""
 UNPACKAGED: Final = "unpackaged"
 """The kind of the row which says why a command's usual Python lacks its packages.
 

@@ -124,11 +124,11 @@ class CheckpointKeeper:
             tree = left_tree(self._jail, exchange)
         except (UnusableCheckpoint, OSError) as error:
             # Any file may be lost.
-            self.notice += miss_line(DROPPED, ["", "*"])
+            self.notice += miss_line(DROPPED, ["*"])
             return self._salvage_file(spool, {}, reason_of(error))
         drafts = [posixpath.join(posixpath.dirname(self._name), each) for each in self._versions.drafts]
         new = {name: status for name, status in tree.items() if not self._is_as_sent(name, status)}
-        self.notice += miss_line(DROPPED, ["", *lost_files(new, self._name, drafts)])
+        self.notice += miss_line(DROPPED, lost_files(new, self._name, drafts))
         if self._name not in tree or not stat.S_ISDIR(tree[self._name].st_mode):
             return self._salvage_file(spool, tree, "it is not a folder any more")
         try:

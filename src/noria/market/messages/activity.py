@@ -1,4 +1,7 @@
-"""Messages about who runs what on a machine, and its owner's orders."""
+"""Messages about who runs what on a machine, and its owner's orders.
+
+Unlike a job's messages, these pass between releases while a group updates one machine after another.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +26,10 @@ DRAIN_SECONDS: Final = 20
 """How long a miner rests after a `Drain`. A command that has died thus idles the machine only briefly."""
 
 
-class AskActivity(Message, frozen=True, tag="ask-activity"):
+class AskActivity(Message, frozen=True, tag="ask-details"):
     """Ask who runs what. A member or the miner signs `activity_digest`. The response is `MachineActivity`."""
 
     signature: Signed
-
-
-class AskDetails(AskActivity, frozen=True, tag="ask-details"):
-    """Also ask for the labels, the memory and why calls wait. A miner of release 0.7.0 refuses this."""
 
 
 class Drain(AskActivity, frozen=True, tag="drain"):
@@ -74,9 +73,8 @@ class NativeUse(Message, frozen=True):
 class JobActivity(Message, frozen=True, omit_defaults=True):
     """One job's unfinished units on one machine.
 
-    Only `AskDetails` gets the `waits` of its native calls. Their times are seconds from now. It alone also
-    learns whether the job `is_detached`, so that its requester may be away for days, and the name of
-    the submitted `script` that is its only call.
+    The times in the `waits` of its native calls are seconds from now. If the job `is_detached`, its requester
+    may be away for days. `script` names the submitted script that is its only call.
     """
 
     job: Count
@@ -85,7 +83,7 @@ class JobActivity(Message, frozen=True, omit_defaults=True):
     running: UnitTally
     waiting: UnitTally
     waits: Annotated[tuple[WaitGroup, ...], Meta(max_length=WAIT_GROUPS_MAX)] = ()
-    is_detached: bool | None = None
+    is_detached: bool = False
     script: Annotated[str, Meta(pattern=rf"\A({DRIVER_NAME})?\Z")] = ""
 
 
@@ -109,8 +107,8 @@ class MachineActivity(Message, frozen=True, tag="activity", omit_defaults=True):
         The holders of this machine's invitations, wherever their work runs.
     reads
         How many requests for parts of results the miner has served. It grows during a download.
-    labels, native
-        Both are None unless the request was `AskDetails`. `native` stays so if the miner takes no such calls.
+    native
+        None if the miner takes no native calls.
     """
 
     machine: Name
@@ -120,5 +118,5 @@ class MachineActivity(Message, frozen=True, tag="activity", omit_defaults=True):
     jobs: Annotated[list[JobActivity], Meta(max_length=LISTED_JOBS_MAX)]
     names: Annotated[list[AccountName], Meta(max_length=NAMES_MAX)]
     reads: int = 0
-    labels: Labels | None = None
+    labels: Labels = ()
     native: NativeUse | None = None

@@ -7,7 +7,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import msgspec
 
-from noria.market.messages.activity import AskActivity, AskDetails, Drain, EndJob, MachineActivity
+from noria.market.messages.activity import AskActivity, Drain, EndJob, MachineActivity
 from noria.market.messages.drivers import AskScript, Granted, OnBehalf, ScriptAnswer
 from noria.market.messages.fields import MESSAGE_BYTES_MAX, REASON_CHARACTERS_MAX, MalformedWorkMessage
 from noria.market.messages.offers import (
@@ -74,7 +74,6 @@ WorkRequest: TypeAlias = (
     | Models
     | Native
     | AskActivity
-    | AskDetails
     | Drain
     | EndJob
     | OnBehalf

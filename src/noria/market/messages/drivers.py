@@ -1,6 +1,6 @@
 """Requests and responses about drivers, the scripts that `noria job submit` leaves with a member.
 
-They need no job and no session. A miner of release 0.7.0 punishes them, so check its release first.
+They need no job and no session.
 """
 
 from __future__ import annotations

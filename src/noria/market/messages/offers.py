@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import msgspec
 from msgspec import Meta
 
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
@@ -50,22 +49,13 @@ class Native(Message, frozen=True, tag="native", omit_defaults=True):
         The requester's account signs `native_digest`, which names the sending peer.
     command
         A program that the miner should look for; empty for none.
-    wants_shapes
-        Whether the offer may describe single machines and GPUs.
     connect
         The destinations that the job's calls need.
-    wants_labels
-        Whether the offer may have labels. A miner of release 0.7.0 refuses this field.
-    wants_scripts
-        Whether the offer may say what the miner offers to drivers. Release 0.7.0 refuses this field too.
     """
 
     signature: Signed
     command: Annotated[str, Meta(max_length=4096)] = ""
-    wants_shapes: bool = False
     connect: Entries = ()
-    wants_labels: bool = False
-    wants_scripts: bool = False
 
 
 def native_digest(genesis_root: Hash32, peer: str) -> Hash32:
@@ -201,7 +191,3 @@ class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
     missing: Entries = ()
     labels: Labels = ()
     scripts: Scripts | None = None
-
-    def without_shapes(self) -> NativeOffer:
-        """Return the offer for a request without `Native.wants_shapes`."""
-        return msgspec.structs.replace(self, shapes=(), gpus=0, gpu_cores=0, has_agents=False)

@@ -80,8 +80,7 @@ class Unit(Message, frozen=True, omit_defaults=True):
     files
         The content of `folder`, in place of an upload.
     labels
-        The labels that a native call needs. Only a miner that has offered them gets this field, because
-        release 0.7.0 refuses it.
+        The labels that a native call needs.
     """
 
     number: Count
@@ -140,8 +139,7 @@ class Result(Message, frozen=True, omit_defaults=True):
     signature
         Signature of the miner's account over the receipt's leaf hash.
     enclave
-        The enclave's signature of the run. Only confidential jobs have this field on the wire, because
-        requesters without support for them reject it.
+        The enclave's signature of the run. Only confidential jobs have one.
     """
 
     number: Count

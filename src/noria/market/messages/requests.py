@@ -121,7 +121,7 @@ class Collect(Message, frozen=True, tag="collect"):
         The size of a native call that could come to this miner now, or None. Either asks for
         `Collected.queue`.
     forecast
-        Asks for `QueueState.forecast`, with the starts of calls of these sizes. Release 0.7 rejects it.
+        Asks for `QueueState.forecast`, with the starts of calls of these sizes.
     """
 
     job: Count

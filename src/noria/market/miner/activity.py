@@ -10,7 +10,6 @@ from itertools import islice
 from typing import Final
 
 import structlog
-from msgspec.structs import replace
 
 from noria.bindings.typed_data import signer_of
 from noria.market.messages import (
@@ -21,7 +20,6 @@ from noria.market.messages import (
     OWNER_ENDED,
     AccountName,
     AskActivity,
-    AskDetails,
     Drain,
     EndJob,
     JobActivity,
@@ -45,7 +43,7 @@ _log = structlog.get_logger(__name__)
 
 
 class ActivityServer:
-    """Answers `AskActivity`, `AskDetails`, `Drain` and `EndJob`.
+    """Answers `AskActivity`, `Drain` and `EndJob`.
 
     Attributes
     ----------
@@ -68,8 +66,6 @@ class ActivityServer:
         names = await asyncio.to_thread(self.read_names)
         # Nothing is awaited from here on, so no unit starts between the description and the order.
         activity = self._describe(names)
-        if isinstance(request, AskDetails):
-            return self._with_details(activity)
         if isinstance(request, Drain):
             self._pause().drain(request.seconds)
         elif isinstance(request, EndJob):
@@ -99,6 +95,7 @@ class ActivityServer:
         assignments = [active.assignment for active in self._assignments]
         rest = "this miner is paused" if self._pause().notice else scheduler.rest
         listed = islice(names.items(), NAMES_MAX)
+        host = self._context.native
         return MachineActivity(
             machine=self._context.machine_name,
             cores=scheduler.workers,
@@ -107,33 +104,20 @@ class ActivityServer:
             jobs=self._jobs(assignments)[:LISTED_JOBS_MAX],
             names=[AccountName(account, name[:NAME_CHARACTERS_MAX]) for account, name in listed],
             reads=self.reads,
+            labels=self._context.labels,
+            native=None if host is None else host.use,
         )
-
-    def _with_details(self, activity: MachineActivity) -> MachineActivity:
-        host = self._context.native
-        waits = defaultdict[int, list[CallWait]](list)
-        for active in self._assignments:
-            waits[active.assignment.record.job] += self._assignments.scheduler.waits(active.assignment)
-        detached = {each.assignment.record.job for each in self._assignments if each.assignment.is_detached}
-        scripts = {} if host is None else host.script_names()
-        jobs = [
-            replace(
-                each,
-                waits=grouped(waits[each.job], now=0),
-                is_detached=each.job in detached,
-                script=scripts.get(each.job, ""),
-            )
-            for each in activity.jobs
-        ]
-        use = None if host is None else host.use
-        return replace(activity, jobs=jobs, labels=self._context.labels, native=use)
 
     def _jobs(self, assignments: Sequence[Assignment]) -> list[JobActivity]:
         now = time.monotonic()
         running = defaultdict[tuple[int, bytes, bool], list[tuple[int, float]]](list)
         waiting = defaultdict[tuple[int, bytes, bool], list[tuple[int, float]]](list)
+        waits = defaultdict[int, list[CallWait]](list)
+        detached = {each.record.job for each in assignments if each.is_detached}
+        scripts: dict[int, str] = {}
         for assignment in assignments:
             key = assignment.record.job, assignment.principal, assignment.is_native
+            waits[assignment.record.job] += self._assignments.scheduler.waits(assignment)
             for unit in assignment.units.values():
                 # A started unit may still wait, for a worker or for a machine of the cluster.
                 if unit.state is UnitStage.RUNNING and unit.spent_seconds:
@@ -141,14 +125,24 @@ class ActivityServer:
                 elif unit.state in (UnitStage.QUEUED, UnitStage.RUNNING):
                     waiting[key].append((unit.cores, now - unit.ordered_seconds))
         if self._context.native is not None:
+            scripts = self._context.native.script_names()
             grants = self._context.grants
             for call in self._context.native.orphans():
                 owner = None if grants is None else grants.principal(call.requester)
                 running[call.job, owner or call.requester, True].append(
                     (call.cores, now - call.begun_seconds)
                 )
-        keys = {*running, *waiting}
-        return [JobActivity(*key, _tally(running[key]), _tally(waiting[key])) for key in sorted(keys)]
+        return [
+            JobActivity(
+                *key,
+                _tally(running[key]),
+                _tally(waiting[key]),
+                waits=grouped(waits[key[0]], now=0),
+                is_detached=key[0] in detached,
+                script=scripts.get(key[0], ""),
+            )
+            for key in sorted({*running, *waiting})
+        ]
 
     def _end_job(self, request: EndJob, activity: MachineActivity) -> None:
         job = request.job

@@ -35,8 +35,8 @@ GRANTS_MAX: Final = 64
 LIFE_SECONDS_MAX: Final = 15 * 86_400
 """A script's longest time limit, and a day for clocks that differ."""
 REMEMBERED_SECONDS: Final = 14 * 86_400
-"""How long a grant stays after its end. An account that was admitted for older miners is a member until its
-issuer is on again, and must not gain rights when the miner forgets its grant."""
+"""How long a grant stays after its end. A driver's account that release 0.8.0 has admitted is a member
+until its founder is on again, and must not gain rights when the miner forgets its grant."""
 MISSING_SECONDS: Final = 3_600
 """How long the chain may lack the outer job. A driver waits as long for its purse."""
 EXPIRY_SECONDS: Final = 10.0

@@ -298,11 +298,7 @@ class WorkRequestHandler:
         async with self._offers:
             await host.check_member(account)
             offer = await host.offer(account, native.command, native.connect)
-        if native.wants_labels:
-            offer = msgspec.structs.replace(offer, labels=self._labels)
-        if native.wants_scripts:
-            offer = msgspec.structs.replace(offer, scripts=host.script_offer())
-        return offer if native.wants_shapes else offer.without_shapes()
+        return msgspec.structs.replace(offer, labels=self._labels, scripts=host.script_offer())
 
     async def _script(self, script: AskScript, peer: PeerId) -> ScriptAnswer:
         owner = signer_of(script_digest(self._signer.genesis_root, peer), script.signature)

@@ -32,7 +32,7 @@ class ExpectedWait:
 
 
 class MinerForecast:
-    """The forecast in a miner's latest report. Miners of release 0.7 and those with agents give none."""
+    """The forecast in a miner's latest report. A miner with agents gives none."""
 
     def __init__(self, assignment: NativeAssignment) -> None:
         self._assignment = assignment
@@ -44,8 +44,7 @@ class MinerForecast:
     @property
     def question(self) -> tuple[Shape, ...] | UnsetType:
         """The value of `Collect.forecast`."""
-        is_able = self._channel.abilities.is_current and not self._assignment.machine.has_agents
-        return self._shapes if is_able else UNSET
+        return UNSET if self._assignment.machine.has_agents else self._shapes
 
     def ask(self, shapes: tuple[Shape, ...]) -> None:
         """Ask for the starts of calls of these sizes from now on."""

@@ -94,7 +94,7 @@ class NativeSession:
                 attempt = self._outbox.next_order()
                 if attempt is None or len(orders) >= self._orders_max(attempt):
                     await has_orders.wait()
-                elif not self._may_order(attempt.unit.work):
+                elif attempt.unit.work.calls > 1 and not attempt.unit.work.may_repeat():
                     self._fail(attempt.unit, CancelledError())
                 elif not self._outbox.has_labels_for(attempt):
                     await self._check_labels(attempt)
@@ -104,10 +104,6 @@ class NativeSession:
                     orders.add(order)
         finally:
             await stop_tasks(orders)
-
-    def _may_order(self, work: WorkUnit) -> bool:
-        """Return whether a unit may leave. A miner of 0.7.0 would run one joined call, and not say so."""
-        return work.calls == 1 or (self._assignment.channel.abilities.is_current and work.may_repeat())
 
     def _orders_max(self, attempt: Attempt) -> int:
         # An upload could displace the inputs of an unanswered order. Orders may also overtake each other,

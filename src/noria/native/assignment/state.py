@@ -42,9 +42,8 @@ from noria.native.assignment.outbox import NativeOutbox
 from noria.native.assignment.payment import NativePayment
 from noria.native.assignment.room import MinerReport, NativeRoom
 from noria.native.connections.repeats import LostCalls, count_interruption
-from noria.native.files.mirror import LACKS_MIRROR, refuses_mirror
 from noria.native.job.limit import NO_LIMIT, RunLimit
-from noria.native.matchmaking.search import lacks, upgrade_advice
+from noria.native.matchmaking.search import lacks
 from noria.native.matchmaking.software import Software
 from noria.work.units.receipts import Receipt
 
@@ -113,7 +112,6 @@ class NativeAssignment:
         self.wanted: Shape | None = None
         self.left_at = -math.inf
         self._is_greeted = False
-        self._lacks_mirror = False
         self._closing_reason = ""
         self._has_stopped_cleanly = False
         self._lost_calls = LostCalls(self.claimant.miner)
@@ -185,8 +183,6 @@ class NativeAssignment:
             return f"has left the job: {self.channel.reason}"
         if not self.has_offer.is_set():
             return "has made no offer"
-        if unit.call.folder and self._lacks_mirror:
-            return LACKS_MIRROR
         return lacks(self.claimant.miner, self.machine, unit.call, unit.work, self.software)
 
     def may_take(self, unit: NativeUnit) -> bool:
@@ -352,7 +348,6 @@ class NativeAssignment:
         known = set(welcome.known)
         self.needs_offer = self._is_greeted
         self._is_greeted = True
-        self._lacks_mirror = False
         self._closing_reason = ""
         # The limit of repeats is for a call that crashes its miner, which then returns within minutes.
         now = self.channel.clock()
@@ -447,12 +442,8 @@ class NativeAssignment:
             # This client has not asked for that, so the miner is stopping or has seen a reorganisation.
             self.outbox.pause()
             self._order_again(attempt, "cancels the call")
-        elif refuses_mirror(message):
-            self._lacks_mirror = True
-            self.give_up(attempt, LACKS_MIRROR)
         else:
             lines = [plain_text(line, REASON_CHARACTERS_MAX) for line in (message or reason).splitlines()]
-            lines += upgrade_advice(attempt.unit.call, message)
             self.give_up(attempt, "could not run it: " + "\n    ".join(lines))
         self._leave_if_closing()
 

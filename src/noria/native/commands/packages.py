@@ -10,7 +10,7 @@ from typing import Final
 from packaging.specifiers import SpecifierSet
 
 from noria.jail.protocol.calls import SENT, Call, CommandPackages
-from noria.jail.protocol.notes import PACKAGED, UNPACKAGED
+from noria.jail.protocol.notes import UNPACKAGED
 from noria.native.bootstrap.builds import pack_builds
 from noria.native.dependencies.requirements import PackageOrigin, PackageResolver, Requirements
 from noria.native.functions import PYTHON
@@ -18,10 +18,6 @@ from noria.native.image.origins import ModuleTransferPolicy
 from noria.native.reports import CallReport
 from noria.primitives.voice import Once, warn
 
-WITHOUT_PACKAGES: Final = (
-    "{name} ran without the packages that you have named, because its miner or agent is of an older "
-    "release: if it needs them, ask that machine's owner to update Noria"
-)
 NOT_INSTALLED: Final = (
     "{name} ran without the packages that you have named, because its machine could not install them: "
     "{reason}"
@@ -41,13 +37,10 @@ def pinned_versions(resolver: PackageResolver) -> tuple[str, ...]:
 
 def warn_of_missing_packages(name: str, report: CallReport, told: Once) -> None:
     """Warn of each way in which commands have lacked their packages, unless the user was `told` of it."""
-    if report.missed(PACKAGED):
+    if not (lacks := report.missed(UNPACKAGED)):
         return
-    words = WITHOUT_PACKAGES
-    version = reason = ""
-    if lacks := report.missed(UNPACKAGED):
-        _, version, reason = lacks[0]
-        words = OTHER_PYTHON if version else NOT_INSTALLED
+    _, version, reason = lacks[0]
+    words = OTHER_PYTHON if version else NOT_INSTALLED
     if told.claim(words):
         warn(words.format(name=name, version=version, reason=reason), RuntimeWarning, may_raise=False)
 

@@ -145,11 +145,6 @@ class PrepaidAssignment(NativeAssignment):
         """Whether the miner says that it starts none of this job's calls for the present."""
         return self.report.queue is not None and self.report.queue.is_closed
 
-    @property
-    def keeps_orders(self) -> bool:
-        """Whether the miner keeps its unfinished calls through a restart. One of release 0.7.0 does not."""
-        return self.channel.abilities.is_current
-
     def takes(self, unit: NativeUnit) -> bool:
         """Return whether the miner may get a unit now. A closing one is still asked for a kept result."""
         if self.is_closing:

@@ -25,7 +25,7 @@ def machine_remarks(
     assignments: Sequence[PrepaidAssignment], record: JobRecord, unit: NativeUnit
 ) -> tuple[str, ...]:
     """Return sentences about a job's machines. `unit` is any of its unfinished calls."""
-    return (*_waiting(assignments, record), *_unused(assignments, record, unit), *_forgetful(assignments))
+    return (*_waiting(assignments, record), *_unused(assignments, record, unit))
 
 
 def _waiting(assignments: Sequence[PrepaidAssignment], record: JobRecord) -> Iterator[str]:
@@ -61,14 +61,6 @@ def _why_unused(assignment: PrepaidAssignment, unit: NativeUnit) -> str:
     if not assignment.channel.is_ready:
         return ASLEEP
     return RESTING if assignment.is_resting or assignment.is_closing else ""
-
-
-def _forgetful(assignments: Sequence[PrepaidAssignment]) -> Iterator[str]:
-    if miners := [each.claimant.miner for each in assignments if each.attempts and not each.keeps_orders]:
-        yield (
-            f"A restart of {_names(miners)} would drop the unfinished calls there until you return: only a "
-            "miner with Noria 0.8 or later keeps them."
-        )
 
 
 def _names(miners: Sequence[Address]) -> str:

@@ -31,10 +31,6 @@ long call can outlast many runs.
 """
 KEPT_SECONDS: Final = 30 * 86_400
 """How long a run's notes outlast its call's time limit: well over a week in a queue and a day at a miner."""
-GIVES_LINKS: Final = (
-    "a miner with Noria 0.7 has given a call its files as links, which find, grep -r and tar skip, and "
-    "without their times: ask its owner to update"
-)
 NO_ROOM: Final = (
     "a call's files travel without their times and execute bits, because these need one more file, and {}: "
     "send fewer files, or pack them in an archive"
@@ -57,7 +53,7 @@ class CallDetails:
             return files
 
     def earlier_folders(self, files: FolderSource) -> Iterator[FolderSource]:
-        """Yield the folders that the same attempt may have had. Release 0.7.0 sent no details."""
+        """Yield the folders that the same attempt may have had. The first has no details."""
         yield files
         for each in _with_each(files.folder, tuple(self.earlier)):
             yield replace(files, folder=each.folder, in_memory={**files.in_memory, **each.in_memory})

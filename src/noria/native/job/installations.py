@@ -18,7 +18,7 @@ REPEAT_SECONDS: Final = 60.0
 MACHINES_MAX: Final = 3
 """A line names so many machines, and counts the others."""
 STEP: Final = re.compile(r"conda|package|another build|post-link|Python files")
-"""Tells a step of an installation from a miner's other notes, since its released message has only text."""
+"""Tells a step of an installation from a miner's other notes, which are all plain text."""
 
 _receiver: ContextVar[Callable[[str], None] | None] = ContextVar("installation_lines", default=None)
 

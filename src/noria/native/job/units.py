@@ -19,14 +19,12 @@ from noria.market.requester.units import UnitCounts, WorkUnit
 from noria.native.assignment.ahead import CallTimes
 from noria.native.assignment.attempts import Attempt, NativeUnit
 from noria.native.assignment.state import NativeAssignment
-from noria.native.files.details import GIVES_LINKS
 from noria.native.job.failures import JobFailures
 from noria.native.job.limit import RunLimit
 from noria.native.matchmaking.software import needs_of
-from noria.native.reports import CallReport, agreed_log
+from noria.native.reports import agreed_log
 from noria.native.result import NativeResult
 from noria.primitives.types import Wei
-from noria.work.units.receipts import Status
 
 LOOKAHEAD_UNITS: Final = 64
 """How many waiting units are searched for one that fits a miner with room."""
@@ -233,9 +231,6 @@ class NativeUnitTable:
             f"{miners} returned different results, and both are paid. Honest machines differ too, "
             "as in rounding or in a file's dates: compare the error's `results`, or use replicas=1"
         )
-        reports = [CallReport.parse(each.log) for each in results if each.status == Status.OK]
-        if len({each.has_ordinary_files for each in reports}) > 1:
-            message += f". Also, {GIVES_LINKS}"
         kept = (
             replace(result, release=each.delete_spool) for each, result in zip(attempts, results, strict=True)
         )

@@ -17,7 +17,6 @@ import msgspec
 from noria.client.maps.call_costs import UNITS_REMEMBERED, CallCosts
 from noria.functions.results.decode import has_raised
 from noria.jail.protocol.joined import SECTION_BYTES_MAX, FurtherCall, is_plain
-from noria.market.call_usage import usage_in
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -25,7 +24,6 @@ from noria.native.grouping import NativeGrouping
 from noria.native.joining.members import JoinedCall, JoinTerms, packed_bytes
 from noria.native.joining.shared_unit import SharedUnit
 from noria.native.local import LocalJob
-from noria.work.units.receipts import Status
 
 if TYPE_CHECKING:
     from noria.client.dispatch.submissions import Submissions
@@ -246,8 +244,6 @@ class Joiner:
 
         def on_result(result: VerifiedResult) -> None:
             with self.lock:
-                # Only the miners that join calls report their usage.
-                self.is_on &= result.status != Status.OK or usage_in(result.log).cpu_seconds is not None
                 self.note(kind, result, 1, result.log)
                 self.end(kind, unit_id)
             future.receive(result)

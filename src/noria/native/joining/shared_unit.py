@@ -166,7 +166,7 @@ class SharedUnit:
             result.release()
             self._fail(error)
             return
-        # A miner of 0.7.0 has run only the first call.
+        # Without that line, only the first call is known to have run.
         earlier, log = found or ([], result.log)
         last = len(earlier)
         with self._joiner.lock:

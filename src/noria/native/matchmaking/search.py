@@ -30,10 +30,8 @@ from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import WorkUnit
-from noria.native.files.mirror import predates_mirror
 from noria.native.matchmaking.consent import consent_lack
-from noria.native.matchmaking.labels import knows_labels
-from noria.native.matchmaking.software import MIRROR, Software, software_lack
+from noria.native.matchmaking.software import Software, software_lack
 from noria.primitives.keys import PrivateKey
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
@@ -88,18 +86,6 @@ def lacks(miner: Address, machine: NativeOffer, call: Call, unit: WorkUnit, soft
     if files > machine.storage_bytes:
         found.append(too_little(machine.storage_bytes, files, "storage"))
     return ", ".join(found)
-
-
-def upgrade_advice(call: Call, refusal: str) -> list[str]:
-    """Explain a refusal by a miner of release 0.7.0, which knows neither option, and so cannot name it."""
-    remedy = "ask its owner to update Noria"
-    if "unknown field `keep_on_failure`" in refusal:
-        return [f"It is too old for keep_on_failure: {remedy}, or remove that option"]
-    if "unknown field `outputs`" in refusal:
-        return [f"It is too old for outputs: {remedy}"]
-    if call.command_packages and "has no command" in refusal and "--packages" not in refusal:
-        return [f"It is too old to give packages to a command: {remedy}"]
-    return []
 
 
 def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
@@ -252,10 +238,9 @@ class NativeSearch:
         if (contact := await self._access.contact(miner)) is None:
             return NoNativeOffer("is not registered")
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
-        request = Native(self._signature, command[:4096], wants_shapes=True, connect=self._connect)
+        request = Native(self._signature, command[:4096], self._connect)
         try:
             await connection.connect(contact)
-            request = msgspec.structs.replace(request, wants_labels=await knows_labels(connection))
             machine = await connection.ask_offer(miner, request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
             check_canonical(machine.connect)
         except MinerTooOld:
@@ -277,5 +262,5 @@ class NativeSearch:
         except InvalidDestination:
             return NoNativeOffer("has sent an offer with a malformed list of destinations")
         software = {command: machine.has_command} if command else {}
-        self._on_answer(miner, machine, software | {MIRROR: not predates_mirror(connection.agent)})
+        self._on_answer(miner, machine, software)
         return machine

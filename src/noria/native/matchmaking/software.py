@@ -18,12 +18,9 @@ from noria.bindings.access import ChainAccessError
 from noria.jail.conda.locks import NEED_PREFIX, conda_need
 from noria.jail.programs import HOW_TO_ADD
 from noria.jail.protocol.calls import Call
-from noria.native.files.mirror import LACKS_MIRROR, LACKS_OUTPUTS
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.types import Address
 
-MIRROR: Final = ""
-"""Stands for the option among the commands. Every offer answers for it, also one without a command."""
 NEEDS_MAX: Final = 128
 """How many commands a job asks one miner about. It finds out about further ones by ordering their calls."""
 HOLD_SECONDS: Final = 2.0
@@ -33,10 +30,9 @@ FRESH_SECONDS: Final = 10.0
 REPEAT_SECONDS: Final = 300.0
 """While other machines have a command and its calls wait, those that lack it are asked this often."""
 POLL_SECONDS: Final = 0.02
-LACKS_CONDA: Final = "runs Noria 0.7, which lacks conda: ask its owner to update"
 
 Software: TypeAlias = Mapping[str, bool]
-"""Whether a machine has each command, and `MIRROR`. What is missing here is unknown."""
+"""Whether a machine has each command. What is missing here is unknown."""
 
 
 _conda_need: Final = lru_cache(NEEDS_MAX)(conda_need)
@@ -52,20 +48,14 @@ def needs_of(call: Call) -> list[str]:
     """Return the keys of `Software` that a call depends on."""
     program = first_question(call)
     # A relative path names one of the call's own files.
-    needs = [program] if program and ("/" not in program or program.startswith("/")) else []
-    return [*needs, MIRROR] if call.folder or call.outputs else needs
+    return [program] if program and ("/" not in program or program.startswith("/")) else []
 
 
 def software_lack(software: Software, call: Call) -> str:
     """Say what a machine is known to lack for a call; empty if nothing."""
-    # Both options are of the same release. So the first offer decides, even if a later question stays open.
-    if call.conda and not software.get(MIRROR, True):
-        return LACKS_CONDA
     for need in needs_of(call):
         if software.get(need, True):
             continue
-        if need == MIRROR:
-            return LACKS_OUTPUTS if call.outputs else LACKS_MIRROR
         return _conda_lack(need) if call.conda else f"lacks the command {need!r} ({HOW_TO_ADD})"
     return ""
 

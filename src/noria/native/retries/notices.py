@@ -20,6 +20,7 @@ def result_notices(name: str, call: Call, report: CallReport) -> Iterator[tuple[
     """Yield the topics and texts of the warnings about a result. `report` covers the earlier attempts."""
     if not call.checkpoint:
         return
+    # The stored logs of releases up to 0.8.0 also have a row without a name.
     if dropped := [repr(miss.name) for miss in report.missed(DROPPED) if miss.name]:
         listed = ", ".join(dropped[:LISTED_MAX])
         if len(dropped) >= LISTED_MAX:

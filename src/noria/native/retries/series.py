@@ -98,7 +98,6 @@ class AttemptSeries:
         detailed = files
         if files is not None and self.details is not None:
             detailed = self.details.added_to(files)
-            future.detailed_folder = None if detailed is files else detailed.folder.id
         unit = self.job.priced_unit(call, partial(self._unit, future, files, detailed))
         future.priced_cores = unit.fuel_limit // (call.seconds * FUEL_PER_CORE_SECOND)
         if future.resumed is not None:

@@ -15,7 +15,6 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.blocks import decode_block
 from noria.consensus.headers import SignedHeader, signed_header_fields
 from noria.light import messages
-from noria.light.anchors import has_pair
 from noria.network.config import Budget
 from noria.network.errors import Refusal, decoded
 from noria.network.light import PEER_QUERIES, light_protocol
@@ -116,10 +115,6 @@ class LightServer:
     # ------------------------------------------------------------ blocks
 
     async def _headers(self, query: messages.GetHeaders) -> messages.Headers:
-        needs_handover = has_pair(self._chain.rules, self._chain.tree.final.epoch)
-        if needs_handover and not isinstance(query, messages.GetHandoverHeaders):
-            # Released clients show the reason for this refusal, but not for that of a step.
-            raise Refusal(messages.OUTDATED)
         if self._chain.head.root == query.seen:
             await self._access.wait_head(self._chain.head.node.height, POLL_SECONDS)
         head = self._chain.head

@@ -12,13 +12,11 @@ from noria.chain.blocks.store import BlockStoreError
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.step_recorder import StepRecorder
 from noria.chain.step_store import StepStore
-from noria.light.anchors import anchor_epoch, has_pair, without_voters
+from noria.light.anchors import anchor_epoch, has_pair
 from noria.light.errors import LightError
-from noria.light.messages import OUTDATED
 from noria.light.step_messages import decode_wanted, encode_answer
 from noria.network.errors import Refusal, decoded
 from noria.network.joining.steps import steps_protocol
-from noria.network.light import CLIENT_AGENT
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 
@@ -52,12 +50,8 @@ class StepService:
             raise Refusal("this node cannot read its steps") from error
         if wanted.knows_handover or not anchor or not has_pair(self._chain.rules, anchor_epoch(anchor)):
             return encode_answer(anchor, finality)
-        # An outdated light client needs a recent anchor before it asks for headers, and only their refusal
-        # reaches its user. An outdated node must not start at this checkpoint.
-        agents = [info.agent for info in self._transport.peers() if info.peer == request.peer]
-        if wanted.anchor_only and CLIENT_AGENT in agents:
-            return encode_answer(await asyncio.to_thread(without_voters, anchor), b"")
-        raise Refusal(OUTDATED)
+        # A node that lacks the fork must not start at this checkpoint.
+        raise Refusal("the asking node lacks the fork handover: update Noria there, and its specification")
 
     async def _record(self) -> None:
         recorder = StepRecorder(self._chain, self.store)

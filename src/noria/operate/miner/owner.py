@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from noria.account.machines.asking import ask_activity
 from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import MinerContact
 from noria.market.messages import (
@@ -47,7 +46,7 @@ class OwnerLink:
 
     async def activity(self) -> MachineActivity:
         """Return who runs what."""
-        return await self._named(ask_activity(self.connection, self.signature, ANSWER_SECONDS))
+        return await self._ask(AskActivity(self.signature))
 
     async def drain(self, seconds: int) -> MachineActivity:
         """Let the miner rest for some seconds, and return who runs what."""
@@ -58,13 +57,9 @@ class OwnerLink:
         return await self._ask(EndJob(self.signature, job, reason))
 
     async def _ask(self, request: AskActivity) -> MachineActivity:
-        asking = self.connection.ask(request, MachineActivity, timeout_seconds=ANSWER_SECONDS)
-        return await self._named(asking)
-
-    async def _named(self, asking: Awaitable[MachineActivity]) -> MachineActivity:
         """Return an answer, and name the cause if the node is too old for the request."""
         try:
-            return await asking
+            return await self.connection.ask(request, MachineActivity, timeout_seconds=ANSWER_SECONDS)
         except MinerRefused as refusal:
             if refusal.name == "malformed":
                 raise OperationError(f"this machine's node {PEER_TOO_OLD}") from refusal

@@ -4,8 +4,8 @@ A reporter treats such a page as one that it could not fetch. Its record then la
 reproduces the signed value from it, and reporters that still count the page can sit on the same panel.
 
 Old pages may be meant, such as daily rates, and nobody can change a published source. So a source states its
-limit for each page, in the header ``Cache-Control``. That is the one place for it that reporters of release
-0.7.0 accept. They pass it on to the website, and caches ignore a directive that they do not know.
+limit for each page, in the header ``Cache-Control``. Reporters pass that on to the website, and caches
+ignore a directive that they do not know.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ MODE_FILTER: Final = 2
 SET_TRACER: Final = 0x59616D61
 """Yama lets only a process's ancestors trace it, unless it allows others so."""
 UNTRACEABLE: Final = (
-    "its machine cannot check which files it misses: ask the owner to update Noria, and to set "
+    "its machine cannot check which files it misses: ask the owner to set "
     "kernel.yama.ptrace_scope to at most 1, or pass --noria-untraced"
 )
 INCOMPLETE: Final = (

@@ -90,7 +90,7 @@ LIES = {
     "hidden opening": (m.GetBody, lambda _: m.Body([], []), "its transactions do not fit"),
     "balance": (m.GetAccount, lambda true: changed(true, nodes=true.nodes[:-1]), "its proof of"),
     "state root": (m.GetPayload, lambda true: m.Payload(flipped(true.header)), "another header"),
-    "invented chain": (m.GetHandoverHeaders, other_payload, "not its proposer's"),
+    "invented chain": (m.GetHeaders, other_payload, "not its proposer's"),
     "nonce": (m.GetPending, lambda _: m.Pending([FOREIGN]), "of another account"),
     "no transaction": (m.GetPending, lambda _: m.Pending([b"\x02"]), "that is invalid"),
     "wrong kind": (m.GetCall, lambda _: m.Sent("\x1b[2J"), "malformed"),
@@ -173,7 +173,7 @@ async def test_an_old_chain_is_refused_and_left_for_a_current_one(world):
 
     for server in world.servers[:3]:
         server.transport.serve(world.steps_protocol, no_steps)
-        server.lies[m.GetHandoverHeaders] = always(m.Headers([], world.root, 10**6, 1))
+        server.lies[m.GetHeaders] = always(m.Headers([], world.root, 10**6, 1))
     with pytest.raises(ChainAccessError, match="no node proves a recent block"):
         await world.laptop(*world.servers[:3])
 
@@ -192,7 +192,7 @@ async def test_the_folder_alone_decides_the_chain(world):
         world.memory.protocols[spec.name] = spec
     server = world.servers[0]
     server.transport.serve(light_protocol(root).name, server.answer)
-    server.lies[m.GetHandoverHeaders] = lambda query: server.truth(m.GetHeaders([world.root]))
+    server.lies[m.GetHeaders] = lambda query: server.truth(m.GetHeaders([world.root]))
 
     with pytest.raises(ChainAccessError, match="do not descend from the trusted checkpoint"):
         await world.laptop(server)
@@ -225,7 +225,7 @@ async def test_nodes_that_swallow_a_transaction_only_delay_it(world, withholding
 @in_world()
 async def test_the_tip_is_a_limited_median(world, greedy, tip):
     for server in world.servers[:greedy]:
-        server.falsify(m.GetHandoverHeaders, lambda true: changed(true, tip=2**62))
+        server.falsify(m.GetHeaders, lambda true: changed(true, tip=2**62))
     assert await (await world.laptop()).tip() == tip
 
 

@@ -11,7 +11,7 @@ from noria.account.providers.network_access import finality_problem
 from noria.bindings.access import ChainAccessError, MinerContact
 from noria.bindings.market.views import read_drawn_miner, read_floor_price
 from noria.client.job.setup import read_ahead
-from noria.light.messages import GetAccount, GetCall, GetHandoverHeaders, GetPayload, Payload, Witness
+from noria.light.messages import GetAccount, GetCall, GetHeaders, GetPayload, Payload, Witness
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.lifecycle import resting
@@ -75,7 +75,7 @@ async def test_after_a_rest_a_read_is_current_or_fails(world):
     assert await finality_problem(laptop) == ""
 
     for server in world.servers:
-        server.lies[GetHandoverHeaders] = refuse
+        server.lies[GetHeaders] = refuse
     with pytest.raises(ChainAccessError):
         await laptop.balance(USER.address)
     for server in world.servers:

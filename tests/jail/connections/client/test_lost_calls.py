@@ -10,7 +10,6 @@ from noria import CallRetried
 from noria.native.connections.repeats import NAMED_MAX
 from noria.primitives.addresses import checksum_address
 from tests.native.fake_miners import Miner, call_of, ended, native_job
-from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import miner_of, restart, virtual
 
 LIST = ("db.noria.test:443",)

@@ -33,7 +33,7 @@ from tests.contracts.market import REQUESTER, SESSION, Market, key_of, market_sp
 from tests.contracts.network import bls_key, genesis_miner, possession, with_wages, without_wages
 from tests.market.chains import EngineAccess
 from tests.market.requester import fakes
-from tests.market.requester.fakes import PREVIOUS, PRICE, TOO_OLD, FakeMiner, FakeNetwork, TrackedUnit
+from tests.market.requester.fakes import PRICE, TOO_OLD, FakeMiner, FakeNetwork, TrackedUnit
 from tests.market.requester.old_miners import named  # noqa: F401
 from tests.market.requester.sinks import sink_for
 from tests.virtual_time import run_virtually
@@ -390,7 +390,6 @@ def test_an_old_miner_is_named_and_not_hired(start, choose, named):  # noqa: F81
     world = start(3)
     old = world.miners[0]
     old.release = TOO_OLD
-    world.miners[1].release = PREVIOUS
 
     async def story():
         async with world.job(choose=choose):

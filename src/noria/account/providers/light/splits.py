@@ -16,7 +16,7 @@ from noria.account.providers.light.nodes import Node, Nodes
 from noria.consensus.wire import InvalidMessage
 from noria.light.anchors import Anchor
 from noria.light.errors import FalseProof
-from noria.light.messages import HEAD_ONLY, GetHandoverHeaders, Headers
+from noria.light.messages import HEAD_ONLY, GetHeaders, Headers
 from noria.network.errors import TransportError
 from noria.network.joining.block_roots import root_at
 from noria.network.joining.steps import Findings, StepFollower
@@ -52,7 +52,7 @@ async def _contradicts(nodes: Nodes, follower: StepFollower, member: Node, old: 
     root = old.checkpoint.root
     # This small query settles the usual case: it is refused unless the block is on the member's chain.
     with suppress(TransportError, FalseProof, InvalidMessage):
-        await nodes.request(member, GetHandoverHeaders([HEAD_ONLY, root], None), Headers)
+        await nodes.request(member, GetHeaders([HEAD_ONLY, root], None), Headers)
         return False
     final = await follower.claim(member.peer, None, Findings())
     # A member that has missed the anchor may have other blocks, but it will give them up.

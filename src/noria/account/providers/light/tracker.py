@@ -25,7 +25,7 @@ from noria.light.messages import (
     HEAD_ONLY,
     NOT_REACHED,
     PAGE_HEADERS,
-    GetHandoverHeaders,
+    GetHeaders,
     GetPayload,
     Headers,
     Payload,
@@ -481,7 +481,7 @@ class ChainTracker:
         self._caught_up.set()
 
     async def _headers(self, node: Node, roots: list[bytes], seen: bytes | None) -> Headers:
-        return await self._nodes.request(node, GetHandoverHeaders(roots, seen), Headers)
+        return await self._nodes.request(node, GetHeaders(roots, seen), Headers)
 
 
 def _locator(chain: HeaderChain) -> list[bytes]:

@@ -23,7 +23,7 @@ from noria.primitives.types import Address
 ALL_OPTION: Final = "--all-withdrawals"
 
 
-async def read_own(replica: Replica, account: Address, progress: Progress) -> None:
+async def read_own(replica: Replica, account: Address) -> None:
     """Ask all nodes for an account's skipped withdrawals and letters, or raise `StateUnknown`."""
     if not replica.skipped_messages:
         return
@@ -32,9 +32,7 @@ async def read_own(replica: Replica, account: Address, progress: Progress) -> No
         with store_errors(replica.history.path):
             if await fetch_account(replica, peers, account):
                 return
-    if not peers.outdated:
-        raise _unknown(replica, peers)
-    await read_all(replica, progress)
+    raise _unknown(replica, peers)
 
 
 async def read_all(replica: Replica, progress: Progress) -> bool:

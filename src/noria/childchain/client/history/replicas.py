@@ -155,9 +155,7 @@ async def _open_folder(
                 await load_snapshot(replica, nodes, progress, may_skip_messages=account is not None)
             await replica.sync(progress)
             try:
-                await (
-                    read_all(replica, progress) if account is None else read_own(replica, account, progress)
-                )
+                await (read_all(replica, progress) if account is None else read_own(replica, account))
             except StateUnknown as unknown:
                 report(Step("warning", str(unknown)))  # The balance can leave without them.
         if copy is None:

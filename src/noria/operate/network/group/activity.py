@@ -73,8 +73,7 @@ def machine_row(miner: Address, answer: MachineActivity | str, names: GroupNames
         return row | {"problem": answer, "labels": list(names.labels(miner)) or None}
     jobs = job_rows(answer.jobs, names.people)
     row |= {"cores": answer.cores, "rest": plain_text(answer.rest), "jobs": jobs}
-    if answer.labels is not None:
-        row |= {"labels": list(answer.labels), "native": answer.native is not None}
+    row |= {"labels": list(answer.labels), "native": answer.native is not None}
     if answer.native is not None:
         row |= msgspec.structs.asdict(answer.native)
     return row
@@ -118,7 +117,7 @@ def job_rows(jobs: Sequence[JobActivity], people: Mapping[bytes, str]) -> list[d
 
 
 def _wait_rows(job: JobActivity) -> list[dict[str, Any]]:
-    """Return why a job's native calls wait. A miner of release 0.7.0 gives no reasons."""
+    """Return why a job's native calls wait."""
     waits = list(job.waits)
     if job.is_native and (unexplained := job.waiting.count - sum(each.count for each in waits)) > 0:
         waits.append(WaitGroup(UNKNOWN, unexplained, None))

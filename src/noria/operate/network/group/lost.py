@@ -74,8 +74,7 @@ class LossDeclaration:
         except OperationError as error:
             return f"Its effect is unknown, because {error}."
         stall = status["stall"]
-        # Older nodes give no time.
-        if stall and (seconds := stall.get("returnsInSeconds")):
+        if stall and (seconds := stall["returnsInSeconds"]):
             wait = format_duration(seconds)
             return f"Keep the machines running: if they all vote, finality returns within about {wait}."
         if status["miner"] and (held := status["miner"]["held"]):

@@ -125,8 +125,8 @@ async def ask_status(transport: Transport, chain: StoredChain, peer: PeerId, spe
     # The member would warn of this short-lived peer if it reported any schedule but the member's own.
     forks = fork_id(upgrades_of(spec), now)
     request = encode_status(PeerStatus(root, 0, root, 0, 0, root, 1000 * now, forks))
-    data = await transport.request(peer, topics.status_2, request)
-    return decode_status(data, has_forks=True)
+    data = await transport.request(peer, topics.status, request)
+    return decode_status(data)
 
 
 async def miner_contacts(chain: StoredChain, url: str | None) -> list[MinerContact]:
