@@ -1,19 +1,9 @@
-"""The wire format of folders, and its compatibility with peers that know none."""
+"""The wire format of folders."""
 
-import msgspec
 import pytest
 
 from noria.market import messages
-from noria.market.messages import BytesPart, MalformedWorkMessage, Order, Stored, Unit
-
-
-def test_messages_without_a_folder_keep_their_bytes() -> None:
-    unit = {"number": 3, "fuel_limit": 9, "parts": [{"type": "bytes", "data": b"x"}], "sealed": False}
-    order = {"type": "order", "job": 1, "k": 0, "units": [unit], "allow": None}
-    stored = {"type": "stored", "have": 0, "complete": False}
-    encode = messages.encode_message
-    assert encode(Order(1, 0, [Unit(3, 9, [BytesPart(b"x")])])) == msgspec.msgpack.encode(order)
-    assert encode(Stored(0, False)) == msgspec.msgpack.encode(stored)
+from noria.market.messages import MalformedWorkMessage, Order, Stored, Unit
 
 
 def test_a_unit_carries_its_folder() -> None:

@@ -144,12 +144,12 @@ class Side(fakes.FakeAssignment):
         return super().order(order)
 
     async def collect(self, collect):
-        for number in self.units.keys() & (collect.recall or ()):
+        for number in self.units.keys() & set(collect.recall):
             if call_in(self.units[number]).nonce not in self.miner.begun:
                 self.units.pop(number).task.cancel()
                 self.failures[number] = Failure(number, RECALLED)
         answer = await super().collect(collect)
-        if collect.wanted is msgspec.UNSET or self.miner.machine.has_agents:
+        if self.miner.machine.has_agents:
             return answer
         queued = self.miner.queued_calls
         waiting = [number for number, each in self.units.items() if queued and call_in(each) in queued]

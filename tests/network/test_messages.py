@@ -32,7 +32,8 @@ from tests.consensus.hostile import bytes_like, check_decoder
 
 roots = st.binary(min_size=32, max_size=32).map(Hash32)
 numbers = st.integers(0, 2**64 - 1)
-statuses = st.builds(PeerStatus, roots, numbers, roots, numbers, numbers, roots)
+forks = st.builds(ForkId, roots, st.integers(0, 2**40), roots)
+statuses = st.builds(PeerStatus, roots, numbers, roots, numbers, numbers, roots, numbers, forks)
 ROOTS = [Hash32(bytes([number]) * 32) for number in range(BLOCKS_MAX)]
 SENT = [
     encode_sent_block(SentBlock(b"a block", None)),

@@ -55,9 +55,7 @@ class BadReport(Error, ValueError):
 
 
 class _AgentMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknown_fields=True):
-    """The base of all messages. A class's name is its tag on the wire, so it must not change."""
-
-    pass
+    """The base of all messages. A class's name is its tag on the wire."""
 
 
 class Offer(_AgentMessage, frozen=True, dict=True):

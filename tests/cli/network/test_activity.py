@@ -40,16 +40,16 @@ with NativeExecutor(memory="64 MiB") as executor:
 
 
 def test_names_stay_text_within_80_columns_and_a_silent_machine_is_not_idle():
-    common = {"shown_name": "ws1", "cores": 8, "rest": "", "labels": None, "native": None, "gpus": None}
+    common = {"shown_name": "ws1", "cores": 8, "rest": "", "labels": [], "native": False, "gpus": None}
     jobs = activity.job_rows([JOB], {ADA: "\x1b[2J\u202e\n" + "字" * 58})
     machines = [{"jobs": jobs}, {"jobs": []}, {"jobs": None, "problem": "it does not answer"}]
     assert list(machine_lines([common | each for each in machines])) == [
-        "ws1: 4 of 8 cores in use; memory unknown",
+        "ws1: 4 of 8 cores in use; takes no native calls",
         f"  0x11111111 ?[2J? {'字' * 17}…",
         "    job 12: 2 calls running, 4 cores, oldest 1 h 5 min",
         "    job 12: 1 call waiting, 2 cores, oldest 5 s",
         "      1 for an unknown reason; latest start unknown",
-        "ws1: idle, 8 cores; memory unknown",
+        "ws1: idle, 8 cores; takes no native calls",
         "ws1: unknown, it does not answer",
     ]
 

@@ -123,7 +123,7 @@ def test_a_rebuilt_wheel_is_fetched_again_or_named(on_miner, publish, reinstall)
 
 
 @pytest.mark.long
-def test_builds_travel_without_the_variables_that_old_miners_refuse(reinstall, tmp_path, monkeypatch):
+def test_builds_travel_without_variables(reinstall, tmp_path, monkeypatch):
     def watched(machine, owner, call, payload, *given, **named):
         orders.append((call.env, wanted_builds(builds_in(payload))))
         return start(machine, owner, call, payload, *given, **named)

@@ -629,8 +629,6 @@ class FakeAssignment:
 
     def lean(self, answer: Collected, seen) -> Collected:
         """Leave out the results that the client is downloading, and the outputs that are worth a request."""
-        if seen is msgspec.UNSET:
-            return answer
         results = [
             msgspec.structs.replace(each, output=None) if each.output_bytes > LEAN_INLINE_BYTES_MAX else each
             for each in answer.results

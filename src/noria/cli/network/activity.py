@@ -52,8 +52,6 @@ def _load(machine: dict[str, Any]) -> str:
         text = ", ".join(f"{used} of {total}" for used, total in sizes) + " in use"
     else:
         text = ", ".join(["idle", *(total for _, total in sizes)])
-    if machine["native"] is None:
-        return f"{text}; memory unknown"
     return text if machine["native"] else f"{text}; takes no native calls"
 
 

@@ -35,7 +35,7 @@ Phase: TypeAlias = Literal["standby", "installing", "starting", "running", "paus
 
 
 class _ServiceMessage(msgspec.Struct, frozen=True, tag=True, array_like=True):
-    """The base of all messages, whose class names are their tags. A later release may append fields."""
+    """The base of all messages, whose class names are their tags."""
 
 
 class AskConsent(_ServiceMessage, frozen=True):
@@ -51,12 +51,10 @@ class AskConsent(_ServiceMessage, frozen=True):
 class Consent(_ServiceMessage, frozen=True):
     """A miner's answer to `AskConsent`.
 
-    `refusal` gives the reason and the remedy, and is empty if the miner consents. `keeps_attributes` is as in
-    `ServiceStatus`.
+    `refusal` gives the reason and the remedy, and is empty if the miner consents.
     """
 
     refusal: _Text = ""
-    keeps_attributes: bool = True
 
 
 class TryPackages(_ServiceMessage, frozen=True):
@@ -103,8 +101,6 @@ class ServiceStatus(_ServiceMessage, frozen=True):
         Some paths of ``/data`` that are not copied, such as sockets.
     left_at
         The Unix time at which this host has set newer data aside, or 0.
-    awaits_answers, replicates_stops, keeps_attributes
-        Always true. Owners of release 0.7.0 read them, and ``noria app status --json`` shows them.
     is_slow
         Whether a start of this version has gone a minute without an answer. Its open port then counts as
         ``running``, but `port` stays 0 until the answer.
@@ -137,13 +133,10 @@ class ServiceStatus(_ServiceMessage, frozen=True):
     copied_at: Number = 0
     skipped: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
     left_at: Number = 0
-    awaits_answers: bool = True
-    replicates_stops: bool = True
     stopped_until: Number = 0
     has_data: bool = False
     term: Annotated[bytes, Meta(max_length=32)] = b""
     former_leaders: Annotated[tuple[Host, ...], Meta(max_length=LEADERS_MAX)] | None = None
-    keeps_attributes: bool = True
     oversized_at: Number = 0
     is_slow: bool = False
     is_copy_failing: bool = False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import msgspec
 from msgspec import Meta
 
 from noria.market.messages.fields import (
@@ -86,7 +85,7 @@ class Unit(Message, frozen=True, omit_defaults=True):
     number: Count
     fuel_limit: Fuel
     parts: Annotated[list[BytesPart | BlobPart], Meta(max_length=PARTS_MAX)]
-    sealed: bool = msgspec.field(default_factory=bool)  # The factory keeps False on the wire.
+    sealed: bool = False
     folder: Hash | None = None
     runtime: Hash | None = None
     files: InlineFolder | None = None

@@ -91,7 +91,7 @@ class Order(Message, frozen=True, tag="order"):
     allow: Allow | None = None
 
 
-class Collect(Message, frozen=True, tag="collect"):
+class Collect(Message, frozen=True, tag="collect", omit_defaults=True):
     """Poll for results. The response is `Collected`, after at most `wait_milliseconds`.
 
     A newer `Collect` for the same assignment ends an older one with an empty response.
@@ -118,10 +118,9 @@ class Collect(Message, frozen=True, tag="collect"):
     gather_milliseconds
         How long a result may wait for the other units, to share their answer.
     wanted
-        The size of a native call that could come to this miner now, or None. Either asks for
-        `Collected.queue`.
+        The size of a native call that could come to this miner now.
     forecast
-        Asks for `QueueState.forecast`, with the starts of calls of these sizes.
+        The sizes of the calls whose starts `QueueState.forecast` should give.
     """
 
     job: Count
@@ -133,13 +132,11 @@ class Collect(Message, frozen=True, tag="collect"):
     allow: Allow | None = None
     approvals: Annotated[list[Approval], Meta(max_length=64)] = msgspec.field(default_factory=list)
     flush: bool = False
-    seen: Numbers | msgspec.UnsetType = msgspec.UNSET
-    recall: Numbers | msgspec.UnsetType = msgspec.UNSET
-    gather_milliseconds: Annotated[int, Meta(ge=0, le=1_000)] | msgspec.UnsetType = msgspec.UNSET
-    wanted: Shape | msgspec.UnsetType | None = msgspec.UNSET
-    forecast: Annotated[tuple[Shape, ...], Meta(max_length=FORECAST_SHAPES_MAX)] | msgspec.UnsetType = (
-        msgspec.UNSET
-    )
+    seen: Numbers | None = None
+    recall: Numbers = msgspec.field(default_factory=list)
+    gather_milliseconds: Annotated[int, Meta(ge=0, le=1_000)] = 0
+    wanted: Shape | None = None
+    forecast: Annotated[tuple[Shape, ...], Meta(max_length=FORECAST_SHAPES_MAX)] = ()
 
 
 class Read(Message, frozen=True, tag="read", omit_defaults=True):

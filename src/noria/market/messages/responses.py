@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container
 from typing import Annotated, TypeVar
 
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import Meta
 
 from noria.market.messages.fields import (
     BLOBS_MAX,
@@ -100,7 +100,7 @@ class Ordered(Message, frozen=True, tag="ordered"):
     refused: Annotated[list[Refused], Meta(max_length=UNITS_MAX)]
 
 
-class QueueState(Message, frozen=True):
+class QueueState(Message, frozen=True, omit_defaults=True):
     """A miner's queue of native calls, as it concerns one assignment.
 
     Attributes
@@ -118,10 +118,10 @@ class QueueState(Message, frozen=True):
     waiting: Numbers
     room: Shape
     is_closed: bool
-    forecast: Forecast | UnsetType = UNSET
+    forecast: Forecast | None = None
 
 
-class Collected(Message, frozen=True, tag="collected"):
+class Collected(Message, frozen=True, tag="collected", omit_defaults=True):
     """The results and status of an assignment.
 
     Attributes
@@ -143,7 +143,7 @@ class Collected(Message, frozen=True, tag="collected"):
     note
         Human-readable reason for a delay, such as ``compiling the program, 40 %``.
     queue
-        The answer to `Collect.wanted`. A miner with agents leaves it out.
+        Only a native assignment has one, unless its miner has agents.
     """
 
     results: Annotated[list[Result], Meta(max_length=UNITS_MAX)]
@@ -158,7 +158,7 @@ class Collected(Message, frozen=True, tag="collected"):
     committed: WeiText
     paid: WeiText
     note: Reason = ""
-    queue: QueueState | UnsetType = UNSET
+    queue: QueueState | None = None
 
 
 class Piece(Message, frozen=True, tag="piece"):

@@ -8,8 +8,6 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-import msgspec
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
@@ -298,7 +296,7 @@ class WorkRequestHandler:
         async with self._offers:
             await host.check_member(account)
             offer = await host.offer(account, native.command, native.connect)
-        return msgspec.structs.replace(offer, labels=self._labels, scripts=host.script_offer())
+        return replace(offer, labels=self._labels, scripts=host.script_offer())
 
     async def _script(self, script: AskScript, peer: PeerId) -> ScriptAnswer:
         owner = signer_of(script_digest(self._signer.genesis_root, peer), script.signature)
@@ -513,20 +511,18 @@ class WorkRequestHandler:
 
     async def _poll(self, collect: Collect, active: ActiveAssignment) -> Collected:
         assignment = active.assignment
-        assignment.want(collect.wanted or None)
+        assignment.want(collect.wanted)
         is_latest = await self._collect(collect, active)
         if assignment.is_native and assignment.failures and (self._stopped or self._assignments.is_stopping):
             # The stop may have caused these failures, for which a client would never send the calls again.
             raise Declined("not-mining", SHUTTING_DOWN)
-        seen = None if collect.seen is UNSET else set(collect.seen)
+        seen = None if collect.seen is None else set(collect.seen)
         answer = assignment.collected(empty=not is_latest, seen=seen)
-        if collect.wanted is UNSET or not assignment.is_native:
-            return answer
         scheduler = self._assignments.scheduler
-        queue = scheduler.queue_state(assignment)
-        if queue is not None and collect.forecast is not UNSET:
-            queue = replace(queue, forecast=scheduler.forecast(assignment, collect.forecast) or UNSET)
-        return replace(answer, queue=queue or UNSET)
+        if not assignment.is_native or (queue := scheduler.queue_state(assignment)) is None:
+            return answer
+        forecast = scheduler.forecast(assignment, collect.forecast)
+        return replace(answer, queue=replace(queue, forecast=forecast))
 
     async def _collect(self, collect: Collect, active: ActiveAssignment) -> bool:
         """Apply a poll and wait for an update; return False if a newer poll has replaced it."""
@@ -541,7 +537,7 @@ class WorkRequestHandler:
                 self._host().acknowledge(assignment.job, saved)
                 self._assignments.sweep()
         assignment.reveal(collect.open)
-        assignment.recall(collect.recall or ())
+        assignment.recall(collect.recall)
         self._assignments.scheduler.cancel(assignment, collect.cancel)
         assignment.awaits_chain = False  # A requester that polls has cancelled what it no longer wants.
         written = self._assignments.release(assignment)

@@ -9,8 +9,6 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from msgspec import UNSET, UnsetType
-
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.shapes import may_be_evicted, shape_of, stay_seconds
 from noria.market.messages import Collect, Forecast, Gap, OtherWork, Shape
@@ -42,9 +40,9 @@ class MinerForecast:
         self._answered_at = 0.0
 
     @property
-    def question(self) -> tuple[Shape, ...] | UnsetType:
+    def question(self) -> tuple[Shape, ...]:
         """The value of `Collect.forecast`."""
-        return UNSET if self._assignment.machine.has_agents else self._shapes
+        return () if self._assignment.machine.has_agents else self._shapes
 
     def ask(self, shapes: tuple[Shape, ...]) -> None:
         """Ask for the starts of calls of these sizes from now on."""
@@ -55,13 +53,13 @@ class MinerForecast:
 
     def on_answer(self, poll: Collect) -> None:
         """Note that the report answers this poll."""
-        self._answered_shapes = poll.forecast or ()
+        self._answered_shapes = poll.forecast
         self._answered_at = self._channel.clock()
 
     @property
     def _latest(self) -> Forecast | None:
         queue = self._assignment.report.queue
-        return None if queue is None else queue.forecast or None
+        return None if queue is None else queue.forecast
 
     def _now(self, forecast: Forecast) -> float:
         """Return the present time on the miner's clock."""
@@ -91,7 +89,7 @@ class MinerForecast:
     @property
     def other_work(self) -> OtherWork | None:
         """What other jobs have at the miner; None if it does not say."""
-        if self.question is UNSET or self._assignment.report.queue is None:
+        if self._assignment.machine.has_agents or self._assignment.report.queue is None:
             return None
         if (forecast := self._latest) is None or forecast.others is None:
             return OtherWork(0, self._assignment.machine.cores)

@@ -7,8 +7,6 @@ import secrets
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from msgspec import UNSET
-
 from noria.jail.protocol.outputs import is_salvage, split_result, spooled
 from noria.market.messages import Collect, Collected, Result
 from noria.market.requester.assignment.channel import APPROVAL_WAIT_MILLISECONDS, IDLE_WAIT_MILLISECONDS
@@ -131,8 +129,8 @@ class NativeInbox:
             allow=miner.payment.next_voucher(),
             flush=self._wants_flush and not self._attempts,
             seen=self.in_transit.union(self._unsaved if self.is_brisk else ()),
-            recall=recalled if recalled and miner.takes_recalls else UNSET,
-            gather_milliseconds=int(1000 * gather_seconds) if gathers else UNSET,
+            recall=recalled if miner.takes_recalls else [],
+            gather_milliseconds=int(1000 * gather_seconds) if gathers else 0,
             wanted=miner.wanted,
             forecast=miner.forecast.question,
         )

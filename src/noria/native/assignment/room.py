@@ -40,7 +40,7 @@ class MinerReport:
     @classmethod
     def of(cls, answer: Collected) -> Self:
         """Return the report in the answer to a poll."""
-        queue = answer.queue or None
+        queue = answer.queue
         waiting = frozenset(queue.waiting if queue else ())
         return cls(answer.running, answer.queued, answer.held, plain_text(answer.note), queue, waiting)
 
