@@ -127,7 +127,7 @@ def test_a_light_client_runs_a_job(user, tmp_path):
 def test_a_served_model_answers_with_a_valid_receipt(user, tiny_model, tmp_path, monkeypatch):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     monkeypatch.delenv("NORIA_API_KEY", raising=False)
-    command = [sys.executable, "-c", PATIENT_NORIA, "serve-model", tiny_model.name, "--port", "0"]
+    command = [sys.executable, "-c", PATIENT_NORIA, "model", "serve", tiny_model.name, "--port", "0"]
     command += ["--receipts", tmp_path]
     with subprocess.Popen(
         command, env=os.environ | user.environment, stdout=subprocess.PIPE, text=True

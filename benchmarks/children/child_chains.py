@@ -92,7 +92,7 @@ def run_parent(*options: str) -> Iterator[Node]:
     spec = dev_spec([account.address for account in dev_accounts()], int(time.time()))
     with tempfile.TemporaryDirectory() as folder:
         save_spec(Path(folder), replace(spec, forks=FORKS_AT_GENESIS, hub=replace(MAIN_HUB, block_seconds=0)))
-        with run_noria(["--data-dir", folder, *options]) as node:
+        with run_noria(["--dir", folder, *options]) as node:
             yield node
 
 

@@ -195,7 +195,7 @@ class Hosted:
     def deploy(self, name: str) -> Server:
         if name not in self._deployed:
             miners = ",".join(node.address for node in self.network.nodes[1:])
-            terms = "--name", name, "--miners", miners, "--budget", "200 NOR", "--use", "50 NOR"
+            terms = "--name", name, "--hosts", miners, "--budget", "200 NOR", "--use", "50 NOR"
             found = self._run("deploy", str(self.folder / name), *terms, "--private-key-file", str(self._key))
             port, pids = int(found["url"].rpartition(":")[2]), list(map(self.pid, self.network.nodes))
             self._deployed[name] = Server(port, pids, f"{name}.localhost")

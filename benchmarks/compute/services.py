@@ -123,7 +123,7 @@ class Service:
         (folder / "app").mkdir()
         (folder / "app/app.py").write_text(APP)
         miners = ",".join(node.address for node in nodes.nodes[1:])
-        terms = "--name", NAME, "--miners", miners, "--budget", "4000 NOR", "--use", "1000 NOR/day"
+        terms = "--name", NAME, "--hosts", miners, "--budget", "4000 NOR", "--use", "1000 NOR/day"
         options = "--native", "--visitors", "public", "--json", *terms
         found = json.loads(self._run("deploy", *options, command=("python", "app.py", "8000")))
         self.gateway = Server(int(found["url"].rpartition(":")[2].strip("/")), [], f"{NAME}.localhost")

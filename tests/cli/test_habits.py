@@ -79,12 +79,13 @@ def test_the_manual_and_the_examples_use_the_visible_flags():
 
 
 @pytest.mark.parametrize(
-    ("path", "released", "current", "name", "value"),
+    ("path", "first", "second", "name", "value"),
     [
-        ("job run", "--deadline 6e2", "--deadline 10m", "deadline", 600),
-        ("run", "--seconds 0.5", "--time-limit 500ms", "seconds", 0.5),
-        ("send", "--wait 60", "--wait --timeout=1 min", "wait_seconds", 60),
-        ("send", "--wait=0", "--timeout 0s --wait", "wait_seconds", 0),
+        ("job run", "--deadline 600s", "--deadline 10m", "deadline", 600),
+        ("run", "--time-limit 0.5s", "--time-limit 500ms", "seconds", 0.5),
+        ("send", "--timeout 60s", "--timeout=1 min", "wait_seconds", 60),
+        ("child start", "shop --block-every 0", "shop --block-every 0s", "block_seconds", 0),
+        ("mine", "--every 60", "--every 1min", "summary_seconds", 60),
         ("dev", "--timeout 5000", "--timeout 5s", "timeout", 5),
         ("dev", "--balance 1_000", "--balance 1000 NOR", "balance", 1000 * NOR),
         ("dev", "--base-fee 1000000000", "--base-fee 1 gwei", "base_fee", 10**9),
@@ -99,15 +100,15 @@ def test_the_manual_and_the_examples_use_the_visible_flags():
         ("deploy", "--every '1 h' job x", "--every 1 h job x", "every", ["1 h", "job"]),
     ],
 )
-def test_a_released_line_means_the_same_as_the_current_one(path, released, current, name, value):
-    assert parsed(path, *shlex.split(released))[name] == value
-    assert parsed(path, *current.split())[name] == value
+def test_two_spellings_of_a_quantity_mean_the_same(path, first, second, name, value):
+    assert parsed(path, *shlex.split(first))[name] == value
+    assert parsed(path, *second.split())[name] == value
 
 
 @pytest.mark.parametrize(
     ("path", "line", "name", "value"),
     [
-        ("child start", "--commit-seconds 5 second", "child", "second"),
+        ("child start", "--commit-every 5 second", "child", "second"),
         ("child force", "--room 100 b raw 0x00", "child", "b"),
         ("job run", "--native reduce --time-limit 60 min", "arguments", ["min"]),
         ("job run", "--native -- pay --budget 5 NOR", "arguments", ["--budget", "5", "NOR"]),
@@ -122,6 +123,7 @@ def test_an_argument_is_never_taken_for_part_of_an_option(path, line, name, valu
     ("line", "reason"),
     [
         ("job run x.py --deadline 1M", "not a duration"),
+        ("job run x.py --deadline 600", "not a duration"),
         ("job run x.py --deadline nan", "not a duration"),
         ("job run x.py --deadline 5ms", "at least 1 s"),
         ("run x.py --time-limit 8d", "at most 7 d"),
@@ -138,9 +140,8 @@ def test_a_bad_quantity_names_its_flag(line, reason, capsys):
 def test_a_withdrawal_tells_an_account_from_a_child():
     account = bytes.fromhex(ACCOUNT[2:])
     assert DestinationOptions(to=ACCOUNT).read(None) == (account, None)
-    assert DestinationOptions(to="3").read(None) == (None, "3")
+    assert DestinationOptions(to_child="3").read(None) == (None, "3")
     assert DestinationOptions(to=ACCOUNT, to_child="till").read(None) == (account, "till")
-    assert DestinationOptions(to="till", recipient=ACCOUNT).read(None) == (account, "till")
 
 
 def test_the_settings_of_a_node_without_a_miner_have_the_same_flag(tmp_path, capsys):

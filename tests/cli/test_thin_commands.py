@@ -10,7 +10,7 @@ import typer
 from noria.cli.main import app
 
 BODY_LINES_MAX = 30
-SERVERS = {"node", "dev", "relay", "web", "app run", "serve-model", "oracle gateway"}
+SERVERS = {"node", "dev", "relay", "web", "app run", "oracle gateway"}
 SERVERS |= {f"{group} serve" for group in ("data", "model", "network", "oracle")}
 RAW_OUTPUT = {"app exec", "app get"}
 DIALOGUES = {"oracle new"}

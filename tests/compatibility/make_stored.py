@@ -233,7 +233,7 @@ async def make_miner_journal(path: Path) -> None:
 
 def make_development_chain(folder: Path) -> None:
     """Make a development chain with a few transfers."""
-    command = [*NORIA, "dev", "--port", "0", "--data-dir", str(folder)]
+    command = [*NORIA, "dev", "--port", "0", "--dir", str(folder)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         assert process.stdout is not None
         url = next(

@@ -56,7 +56,7 @@ def child(folder):
         with running("child", [str(noria_program()), "child", "start", "shop", *main]) as node:
             command("wallet", "faucet", *main)
             yield Chain(
-                "child", node.url, partial(command, "child", "deposit", "shop", "5 NOR", *main, "--recipient")
+                "child", node.url, partial(command, "child", "deposit", "shop", "5 NOR", *main, "--to")
             )
 
 

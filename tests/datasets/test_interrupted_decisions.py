@@ -52,7 +52,7 @@ def decisions(folder: PrivateFolder) -> list[str]:
     ],
 )
 def test_ctrl_c_prevents_a_decision(folder, monkeypatch, capsys, step, line, action):
-    words = ["data", *line.split(), "--folder", folder.path.parent]
+    words = ["data", *line.split(), "--dir", folder.path.parent]
     original = getattr(PrivateFolder, step)
 
     def interrupted(argument):

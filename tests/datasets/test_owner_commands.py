@@ -353,6 +353,6 @@ async def test_the_node_chooses_between_namesakes_on_two_chains(hospital: Hospit
         other, Path("patients.csv"), sample, Path("rules.toml"), bytes(32), ours.owner
     )
     assert "revoked 1 approval" in await hospital.ok("revoke", "cardio", "--all")
-    await hospital.refuses("belongs to another chain", "price", "cardio", "--folder", str(other))
+    await hospital.refuses("belongs to another chain", "price", "cardio", "--dir", str(other))
     monkeypatch.setenv("NORIA_NODE", "not a node")
     await hospital.refuses(f"--dir {ours.path.parent}", "revoke", "cardio", "--all")

@@ -47,7 +47,7 @@ async def serving(hospital, *flags, key=OWNER):
     (file := home / "key").write_text(key.secret.hex())
     file.chmod(0o600)
     hospital.chain.chain.set_mining(automine=True)
-    command = "data", "serve", "cardio", "--folder", home / "private", "--node", hospital.url, *flags
+    command = "data", "serve", "cardio", "--dir", home / "private", "--node", hospital.url, *flags
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", "from noria.cli.main import main; main()"),
         *(*command, "--private-key-file", file),

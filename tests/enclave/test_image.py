@@ -66,7 +66,7 @@ def test_an_image_with_science_gives_it_the_room_of_one_unit(sgx, capsys):
     assert (images[0].folder / "root/science.compiled").is_file()
     assert SgxHost(plan_launch(1, sgx.read()), "").programs == (sgx.runtime.program_id, science.program_id)
     assert_one_line_error(
-        noria_here(capsys, "enclave", "build", "--science", "--size", "2"), 2, "from 8, 32, 128"
+        noria_here(capsys, "enclave", "build", "--science", "--size", "2GiB"), 2, "from 8, 32, 128"
     )
     with pytest.raises(EnclaveUnavailable, match="another Python runtime"):
         sgx.build(8, science=replace(science, program_id=bytes(32)))
@@ -166,14 +166,14 @@ def test_the_command_prints_the_codes(sgx, monkeypatch, capsys):
     rows = json.loads(noria_here(capsys, *command, "--json").stdout)["images"]
     assert [row["size_gib"] for row in rows] == [2, 8, 32, 128]
     assert rows[1]["code"] == "0x" + code_id("sgx", bytes.fromhex(rows[1]["measurement"][2:])).hex()
-    outcome = noria_here(capsys, *command, "--size", "8", "--output", sgx.root / "other")
+    outcome = noria_here(capsys, *command, "--size", "8GiB", "--output", sgx.root / "other")
     assert [row["size_gib"] for row in rows if row["code"] in outcome.stdout] == [8]
     assert "does not list" in outcome.stdout
     assert "never run on hardware" in outcome.stderr
 
 
 def test_the_command_explains_what_is_missing(sgx, monkeypatch, capsys):
-    assert_one_line_error(noria_here(capsys, "enclave", "build", "--size", "4"), 2, "2, 8, 32, 128")
+    assert_one_line_error(noria_here(capsys, "enclave", "build", "--size", "4GiB"), 2, "2, 8, 32, 128")
     assert_one_line_error(noria_here(capsys, "enclave", "build", "--worker", "absent"), 2, "make enclave")
     monkeypatch.setenv("PATH", str(sgx.root))
     assert_one_line_error(noria_here(capsys, "enclave", "build"), 1, "Gramine is not installed", "1.9")

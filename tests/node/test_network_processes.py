@@ -55,7 +55,7 @@ def joining(network: Network, data_dir: Path) -> Iterator[str]:
         process = subprocess.Popen(
             [
                 sys.executable, "-m", "noria.cli.main", "node", "--spec", str(network.spec),
-                "--data-dir", str(data_dir), "--listen", "/ip4/127.0.0.1/tcp/0", "--rpc-port", "0",
+                "--dir", str(data_dir), "--listen", "/ip4/127.0.0.1/tcp/0", "--rpc-port", "0",
                 "--bootstrap", network.nodes[0].multiaddress,
             ],
             stdout=output, stderr=output,

@@ -73,12 +73,12 @@ def test_specifications(network: Network, tmp_path: Path) -> None:
     document["miners"][0]["bond"] = "1 NOR"
     damaged.write_text(json.dumps(document))
     assert "is below the minimum bond" in refused(
-        network, "--spec", str(damaged), "--data-dir", str(tmp_path / "a")
+        network, "--spec", str(damaged), "--dir", str(tmp_path / "a")
     )
     document["miners"][0]["bond"] = "4000 NOR"
     document["timestamp"] += 1
     damaged.write_text(json.dumps(document))
-    line = refused(network, "--spec", str(damaged), "--data-dir", str(tmp_path / "b"))
+    line = refused(network, "--spec", str(damaged), "--dir", str(tmp_path / "b"))
     assert "proof_of_possession" in line
     document["timestamp"] -= 1
     document["programs"] = ["0x" + "11" * 32]
@@ -87,7 +87,7 @@ def test_specifications(network: Network, tmp_path: Path) -> None:
     alone = network.folder / "alone.toml"
     lines = network.config(network.nodes[0]).read_text().splitlines()
     alone.write_text("\n".join(line for line in lines if not line.startswith("bootstrap")))
-    flags = ("--config", str(alone), "--spec", str(damaged), "--data-dir", str(tmp_path / "c"))
+    flags = ("--config", str(alone), "--spec", str(damaged), "--dir", str(tmp_path / "c"))
     assert "is not on this machine" in refused(network, *flags)
 
 

@@ -151,10 +151,10 @@ async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_
     late = replace(founder_config, network=str(source))
     with pytest.raises(UpgradeNeeded, match="noria chain upgrade"):
         await asyncio.to_thread(adopt_file, late)
-    assert "neither --at" in noria("chain", "upgrade", "--data-dir", late.data_dir, "--cancel").stderr
-    assert "add --yes" in noria("chain", "upgrade", "--data-dir", late.data_dir).stderr
+    assert "neither --at" in noria("chain", "upgrade", "--dir", late.data_dir, "--cancel").stderr
+    assert "add --yes" in noria("chain", "upgrade", "--dir", late.data_dir).stderr
     assert StoredChain(late.data_dir).newest_seconds >= halt_seconds
-    assert noria("chain", "upgrade", "--data-dir", late.data_dir, "--yes").returncode == 0
+    assert noria("chain", "upgrade", "--dir", late.data_dir, "--yes").returncode == 0
     assert StoredChain(late.data_dir).spec == forked
 
 

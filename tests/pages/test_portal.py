@@ -133,7 +133,7 @@ def main(tmp_path, monkeypatch):
     spec = dev_spec([each.address for each in dev_accounts()], int(time.time()))
     save_spec(tmp_path, replace(spec, forks=FORKS_AT_GENESIS, hub=replace(LOCAL_HUB, force_seconds=3_600)))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    with noria_dev("--quiet", "--oracle", "--data-dir", tmp_path) as node:
+    with noria_dev("--quiet", "--oracle", "--dir", tmp_path) as node:
         monkeypatch.setenv("NORIA_NODE", node.url)
         yield node.url
 
@@ -159,7 +159,7 @@ def test_the_pages_and_the_command_say_where_things_are(axe, tab, main, tmp_path
         latest = rpc(child, "noria_child")["latest"]
         assert noria(*deposit).returncode == 0
         wait_for("a batch", lambda: rpc(child, "noria_child")["safe"] >= latest, 120)
-    assert "is below the cost" in request(asked, "--chain", "farm")
+    assert "is below the cost" in request(asked, "--child", "farm")
 
 
 @pytest.mark.soak

@@ -47,7 +47,7 @@ async def test_the_relayer_serves_a_budget_and_a_user_the_rest(tmp_path):
 
         refused(machine, 2, "an id has 32 bytes", "deliver", "0x12")
         refused(machine, 2, "--hash: give a hash of 32 bytes", "deliver", "7", "--hash", "0x12")
-        with running(machine, "start", "farm", "--commit-seconds", "0") as (_, started):
+        with running(machine, "start", "farm", "--commit-every", "0") as (_, started):
             child = Chain()
             async with RpcAccess(dev.url) as main, RpcAccess(started["url"]) as child.access:
                 await alice("deposit", "farm", "5 NOR")
@@ -85,7 +85,7 @@ async def explains_a_failure_and_collects(child, model, machine, alice):
 
 
 def asks_before_a_dead_end(machine, key):
-    words = ["deposit", "farm", "1 NOR", "--recipient", f"0x{0xDEAD:040x}", "--no-wait"]
+    words = ["deposit", "farm", "1 NOR", "--to", f"0x{0xDEAD:040x}", "--no-wait"]
     words += ["--private-key-file", str(key)]
     refused(machine, 1, "--yes", *words)
     program, *arguments = map(str, [*NORIA, "child", *words])

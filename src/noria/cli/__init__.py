@@ -19,7 +19,8 @@ Invariants:
 - An error is one line without a traceback. `OperationError` exits with 1, `BadArgument` with 2, and Ctrl-C
   with 130.
 - A command's body has at most 30 lines, and its docstring is its help.
-- Released flags keep working. A renamed flag stays as a hidden alias.
+- ``noria service print`` copies the options of ``mine``, ``node``, ``agent`` and ``oracle gateway`` into a
+  systemd unit as they were typed. These commands must therefore accept every spelling that they ever had.
 - An account's key and password come from a prompt or a file, because other users can read a command line.
 
 A command runs in the main thread. If it is a coroutine, it gets its own event loop there.

@@ -247,7 +247,7 @@ async def test_no_money_moves_to_a_child_with_a_false_root(shop, alice, is_final
         await (finalise_false_root(shop, thief) if is_final else thief.steal("outbox-root", FRIEND, NOR))
     target = replace(shop.child, number=2)
     for options in ({}, {"allow_contract": True}, {"forced": True}):
-        with pytest.raises(DepositRefused, match=r"outbox root.*omit --to"):
+        with pytest.raises(DepositRefused, match=r"outbox root.*omit --to-child"):
             await withdraw(alice, NOR, alice.address, target, **options)
     assert shop.pending == []
 

@@ -33,12 +33,12 @@ def test_a_newcomer_starts_a_child_and_recovers_its_only_bond(machine, tmp_path)
     refused(machine, 2, "choose 2000000 to 20000000", "start", "shop", "--rate", "5")
     refused(machine, 2, "0 to 9999, or final", "start", "shop", "--confirmations", "soon")
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
-    options = ("--confirmations", "final", "--data-dir", tmp_path / "blocks")
+    options = ("--confirmations", "final", "--dir", tmp_path / "blocks")
     with running(machine, "start", "shop", *options) as (_, shop):
         assert rpc(shop["url"], "eth_getBlockByNumber", "0x0", False)["hash"] == "0x" + PORTAL_GENESIS.hex()
         assert rpc(shop["url"], "eth_chainId") == hex(shop["chain_id"])
         assert "2,000,000 gas per second" in noria("child", "status", "shop", environment=machine).stdout
-        refused(machine, 1, "has no ChainHub", "start", "till", "--parent", shop["url"])
+        refused(machine, 1, "has no ChainHub", "start", "till", "--node", shop["url"])
     unseen = noria("oracle", "request", "0x" + "ab" * 32, "--child", "shop", environment=machine)
     assert "only once the operator commits" in unseen.stderr
     refused(machine | {"XDG_DATA_HOME": str(tmp_path / "new")}, 1, "noria child start 1", "start", "shop")
@@ -49,7 +49,7 @@ def test_a_child_before_the_fork_warns_that_it_never_gets_portal(tmp_path, capfd
     (folder := tmp_path / "chain").mkdir()
     save_spec(folder, parent_spec(forks=BEFORE_APPLICATIONS, timestamp=int(time.time())))
     (key := tmp_path / "key").write_text(KEYS[0].secret.hex())
-    with noria_dev("--quiet", "--data-dir", folder, "--accounts", "0") as dev:
+    with noria_dev("--quiet", "--dir", folder, "--accounts", "0") as dev:
         machine = {"XDG_DATA_HOME": str(tmp_path), "XDG_STATE_HOME": str(tmp_path), "NORIA_NODE": dev.url}
         with running(machine, "start", "shop", "--private-key-file", key) as (_, shop):
             assert rpc(shop["url"], "eth_getCode", "0x" + PORTAL.hex(), "latest") == "0x"
@@ -75,7 +75,7 @@ def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine, tmp_pa
         assert first["child"] == second["child"] == 1
         process.terminate()
         assert process.wait() == 0
-    lost = ("retire", "shop", "--data-dir", tmp_path / "empty")
+    lost = ("retire", "shop", "--dir", tmp_path / "empty")
     retired = json.loads(noria("child", *lost, "--discard-uncommitted", "--json", environment=machine).stdout)
     assert (retired["child"], retired["account"]) == (1, first["operator"])
     assert int(retired["balance_wei"]) // 10**16 == 109_999

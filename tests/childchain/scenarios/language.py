@@ -86,13 +86,13 @@ class Child:
         self.keepers: dict[Actor, int] = {}
 
     def command(self, actor: Actor, verb: str, *words: Any, name: str | None = None) -> Process:
-        options = ("--parent", self.main.url, "--private-key-file", actor.key_file)
+        options = ("--node", self.main.url, "--private-key-file", actor.key_file)
         return actor.noria("child", verb, name or self.number, *words, *options)
 
     # ------------------------------------------------------------ the operator
 
     async def operate(self, verb: str = "start", name: str | None = None, *, commit_seconds: int = 0) -> None:
-        options = ("--port", 0, "--price", f"{PRICE} wei", "--commit-seconds", commit_seconds)
+        options = ("--port", 0, "--price", f"{PRICE} wei", "--commit-every", f"{commit_seconds}s")
         options += tuple(f"--keeper={each.hex}={self._url_of(each)}" for each in self.keepers)
         self.process = self.command(self.operator, verb, *options, "--no-message-relayer", name=name)
         self.url = await self.process.url()
@@ -132,7 +132,7 @@ class Child:
         return "--trust-keepers", (await self.status(user))["keepers"]["hash"]
 
     async def status(self, user: Actor) -> dict[str, Any]:
-        options = ("--parent", self.main.url, "--account", user.hex, "--json")
+        options = ("--node", self.main.url, "--account", user.hex, "--json")
         return json.loads(await user.noria("child", "status", self.number, *options).output())
 
     async def deposit(self, user: Actor, amount: int) -> None:

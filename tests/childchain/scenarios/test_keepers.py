@@ -132,7 +132,7 @@ async def test_a_new_machine_leaves_with_money_and_tokens_when_one_keeper_is_lef
         await pay_bob(20, 200)
         await shop.committed()
         await bob.noria(
-            "child", "add", "shop", shop.number, "--url", shop.url, "--parent", world.main.url
+            "child", "add", "shop", shop.number, "--url", shop.url, "--node", world.main.url
         ).output()
         await shop.command(bob, "withdraw", "3 NOR").output()
         await shop.command(bob, "withdraw", 30, *in_dollars).output()
@@ -219,7 +219,7 @@ async def test_a_retiring_operator_hears_that_its_keepers_are_gone_and_serves_it
         retiring = shop.command(shop.operator, "retire")
         assert "holds 100 NOR, and the keepers must keep running" in await retiring.output()
         advice = re.search(r"only 0 of the 5 keepers.*`noria (.*)`", retiring.err.read_text())
-        serving = shop.operator.noria(*shlex.split(advice[1]), "--port", 0, "--parent", world.main.url)
+        serving = shop.operator.noria(*shlex.split(advice[1]), "--port", 0, "--node", world.main.url)
         url = await serving.url()
         shop.followers.append(await world.connect(url))
         before = await world.main.access.balance(alice.address)

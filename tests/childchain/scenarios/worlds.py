@@ -42,7 +42,7 @@ async def scenario(folder: Path, hub: HubParameters = DAYS) -> AsyncIterator[Wor
         spec = dev_spec([account.address for account in dev_accounts()], int(time.time()))
         (data := host.home / "chain").mkdir()
         save_spec(data, replace(spec, forks=FORKS_AT_GENESIS, hub=hub))
-        options = ("--quiet", "--port", 0, "--accounts", 0, "--block-time", 86_400, "--data-dir", data)
+        options = ("--quiet", "--port", 0, "--accounts", 0, "--block-time", 86_400, "--dir", data)
         await world.join(await host.noria("dev", *options).url())
         async with asyncio.TaskGroup() as tasks:
             mining = tasks.create_task(world.main.mine())

@@ -47,7 +47,7 @@ def parent(tmp_path, monkeypatch, dev_keys):
     (tmp_path / "parent").mkdir()
     save_spec(tmp_path / "parent", replace(spec, forks=FORKS_AT_GENESIS, hub=HUB))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    with noria_dev("--quiet", "--data-dir", tmp_path / "parent") as node:
+    with noria_dev("--quiet", "--dir", tmp_path / "parent") as node:
         monkeypatch.setenv("NORIA_NODE", node.url)
         yield node.url
 
@@ -106,7 +106,7 @@ def test_a_user_gets_all_money_out_after_the_operator_is_killed(
         cast(*send, pool, "buy()", "--value", "3ether")
         cast(*send, pool, "sell(uint256)", str(NOR))
         succeed("send", "--child", "shop", "--to", FRIEND, "--amount", "0.5", "NOR", *key)
-        succeed("send", "--rpc", url, "--to", FRIEND, "--value", "0.5 NOR", *key)
+        succeed("send", "--node", url, "--to", FRIEND, "--amount", "0.5 NOR", *key)
         succeed("child", "withdraw", "shop", "1 NOR", *key)
         # Once this deposit is committed, so is everything before it.
         succeed("child", "deposit", "shop", "1 NOR", "--skip-history", *key)
@@ -177,7 +177,7 @@ def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
     [
         (["deposit", "shop", "5"], "units"),
         (["deposit", "shop", "5 NOR", "--to", "bob"], "--to"),
-        (["withdraw", "shop", "1 NOR", "--to", FRIEND, "--recipient", FRIEND], "named twice"),
+        (["withdraw", "shop", "1 NOR", "--to", "till"], "--to"),
         (["force", "shop", "send", FRIEND], "send ADDRESS AMOUNT"),
         (["force", "shop", "call", FRIEND, "sell()"], "DATA"),
         (["force", "shop", "raw", "0x1234"], "not a signed transaction"),

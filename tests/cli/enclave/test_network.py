@@ -56,7 +56,7 @@ def network(tmp_path: Path, run: Any, monkeypatch: pytest.MonkeyPatch) -> Iterat
 
 @contextmanager
 def unbonded_miner(network: Network, output: Path) -> Iterator[None]:
-    command = [*NORIA, "mine", "--enclave", "--no-bond", "--json", "--cores", "1", "--ask", "0.002 gwei"]
+    command = [*NORIA, "mine", "--enclave", "--no-bond", "--json", "--cores", "1", "--ask-price", "0.002gwei"]
     command += ["--network", network.folder, "--dir", output.with_suffix(""), "--log-level", "debug"]
     with output.open("wb") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
         try:
@@ -151,9 +151,9 @@ def test_confidential_jobs_survive_crashes_and_leave_no_plaintext(
         wait_for(
             "the new signer", lambda: call(victim, "noria_market")["enclave"]["registeredUntil"], SECONDS
         )
-        assert json.loads(run("miner", "status", "--rpc", url))["enclave"]["askPriceWei"] == "2000000"
-        assert "lottery" not in run("miner", "earnings", "--rpc", url)
-        assert "block lottery" in run("miner", "earnings", "--rpc", victim.rpc_url)
+        assert json.loads(run("miner", "status", "--node", url))["enclave"]["askPriceWei"] == "2000000"
+        assert "lottery" not in run("miner", "earnings", "--node", url)
+        assert "block lottery" in run("miner", "earnings", "--node", victim.rpc_url)
 
     with closing(JobJournal(tmp_path / "jobs.sqlite")) as journal:
         assert journal.bans(bytes.fromhex(call(first, "noria_status")["genesisRoot"][2:])) == {}
@@ -175,8 +175,8 @@ def test_confidential_jobs_survive_crashes_and_leave_no_plaintext(
         ("mine --enclave --no-bond --no-register-enclave --dir", "registered enclave"),
         ("mine --enclave --no-bond --capacity 1 --dir", "only to a bonded miner"),
         ("network create uni --pccs http://127.0.0.1:1 --dir", "add --enclave"),
-        ("node --enclave --data-dir", "needs a miner"),
-        ("node --unbonded-ask cheap --data-dir", "unbonded_ask"),
+        ("node --enclave --dir", "needs a miner"),
+        ("node --unbonded-ask cheap --dir", "unbonded_ask"),
     ],
 )
 def test_contradictory_options_create_nothing(

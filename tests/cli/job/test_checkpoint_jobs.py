@@ -34,7 +34,7 @@ def test_jobs_run_on_a_miner_that_started_at_a_checkpoint(tmp_path):
         (old, new), user, folder = network.nodes, User(network, tmp_path), tmp_path / "published"
         status_when(old.rpc_url, lambda status: status["finalised"]["root"] != status["genesisRoot"])
         stop_nodes(network, [new])
-        checkpoint = noria("chain", "checkpoint", "--rpc", old.rpc_url).stdout.strip()
+        checkpoint = noria("chain", "checkpoint", "--node", old.rpc_url).stdout.strip()
         shutil.rmtree(network.folder / new.name / "store")
         for path in (network.folder / new.name).glob("blocks.sqlite*"):
             path.unlink()
@@ -50,7 +50,7 @@ def test_jobs_run_on_a_miner_that_started_at_a_checkpoint(tmp_path):
             assert "7777" in done.stdout
             assert "by 2 miners" in done.stderr
 
-        with command(user, "mine", "--chain", folder, "--dir", tmp_path / "miner", "--json") as miner:
+        with command(user, "mine", "--network", folder, "--dir", tmp_path / "miner", "--json") as miner:
             events = events_until(miner, "synced")
             [node] = [event for event in events if event["event"] == "node"]
             assert Endpoint(node["rpc"]).call("noria_status")["history"]["startBlock"] > 0

@@ -112,7 +112,7 @@ def test_prices_are_the_registrys_and_the_miners_own(run: Run) -> None:
     assert [miner["wei_per_fuel"] for miner in found["miners"]] == [found["floor"]["wei_per_fuel"]] * 2
     assert [(miner["workers"], miner["problem"]) for miner in found["miners"]] == [(1, "")] * 2
     assert found["cost"]["wei"] == str(2 * 10**12 * int(found["median"]["wei_per_fuel"]))
-    table = run("price", "--no-ask").stdout
+    table = run("price", "--no-load").stdout
     assert len(ADDRESS.findall(table)) == 2
     assert "NOR per 10⁹ fuel" in table
     assert_one_line_error(run("price", "--fuel", "x"), 2, "whole number")
@@ -213,7 +213,7 @@ def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path
     program.write_bytes(ECHO)
     one, two = file_with(tmp_path / "one", "to be"), file_with(tmp_path / "two", "or not to be")
     developer = json_of(run("program", "publish", program, "--royalty", "5000 wei", "--json"))["developer"]
-    price: list[str | Path] = ["price", "--no-ask", "--json", "--fuel", "1e12", "--program", program]
+    price: list[str | Path] = ["price", "--no-load", "--json", "--fuel", "1e12", "--program", program]
     assert json_of(run(*price))["royalty_wei"] == "0"
     assert_one_line_error(run("job", "run", program, "--developer", "0x" + "11" * 20), 1, "has not published")
     assert_one_line_error(run("job", "run", program, "--developer", "alice"), 2, "--developer must be")
@@ -340,7 +340,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         assert_one_line_error(run("mine", *options), 1, "is in use by process")
         ledger = json_of(run("miner", "earnings", "--json"))
         assert (ledger["totals"]["paidWei"], ledger["jobs"]) == ("0", [])
-        assert address in run("price", "--no-ask").stdout
+        assert address in run("price", "--no-load").stdout
         check_general_commands(user, tmp_path / "data", address, node["rpc"])
         process.send_signal(signal.SIGINT)
         rest, err = process.communicate(timeout=LIMIT_SECONDS)
@@ -353,7 +353,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
 
     (folder / "node" / "paused").write_text("two runs differ")
     # Without --network or a discoverable local network, the miner uses its saved settings.
-    with command(user, "mine", "--dir", folder, "--ask", "2 gwei", "--json") as process:
+    with command(user, "mine", "--dir", folder, "--ask-price", "2 gwei", "--json") as process:
         # Terms change once per epoch, and the miner may have registered in this one.
         events = events_until(process, "terms")
         assert (events[0]["address"], events[0]["new"]) == (address, False)
@@ -404,7 +404,7 @@ def test_an_invalid_job(run: Run, tmp_path: Path, arguments: list[str], code: in
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [
-        (["--ask", "1"], 2, "--ask"),
+        (["--ask-price", "1"], 2, "--ask-price"),
         (["--capacity", "much"], 2, "--capacity"),
         (["--capacity", "8e28"], 2, "from 1 to 79228162514264337593543950335"),
         (["--listen", "here"], 2, "--listen"),

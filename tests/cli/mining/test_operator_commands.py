@@ -147,7 +147,7 @@ def test_on_a_development_chain_a_late_change_waits_for_the_next_epoch(
 
             monkeypatch.setattr(registration, "send_change", send)
             rpc(dev.url, "evm_setNextBlockTimestamp", hex(start - 1))
-            outcome = run("miner", *arguments, *signing, "--rpc", dev.url)
+            outcome = run("miner", *arguments, *signing, "--node", dev.url)
             assert outcome.returncode == 0, outcome
             assert outcome.stderr.count("last quarter of an epoch: waiting") == 1
             return json.loads(outcome.stdout)["bondWei"]
@@ -164,11 +164,11 @@ def test_on_a_development_chain_a_late_change_waits_for_the_next_epoch(
         assert asyncio.run(capacity()) == 7_000
         assert late(3, "unbond", "--amount", "1 NOR") == str(4_000 * NOR)
         monkeypatch.setattr(registration, "send_change", send_change)
-        assert run("miner", "wake", *signing, "--rpc", dev.url).stdout == f"{shown(NEW)} is active\n"
-        woken = run("miner", "wake", *signing, "--rpc", dev.url, "--json")
+        assert run("miner", "wake", *signing, "--node", dev.url).stdout == f"{shown(NEW)} is active\n"
+        woken = run("miner", "wake", *signing, "--node", dev.url, "--json")
         assert json.loads(woken.stdout) == {"address": shown(NEW), "active": True}
         rpc(dev.url, "evm_setNextBlockTimestamp", hex(genesis + 100_000 * seconds))
-        paid = run("miner", "withdraw", *signing, "--rpc", dev.url, "--json")
+        paid = run("miner", "withdraw", *signing, "--node", dev.url, "--json")
         assert json.loads(paid.stdout) == {"address": shown(NEW), "paid_wei": str(NOR)}
 
 
@@ -190,7 +190,7 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
 
     def commands(url: str) -> None:
         def json_of(*arguments: str | Path) -> Any:
-            outcome = noria("miner", *arguments, "--rpc", url)
+            outcome = noria("miner", *arguments, "--node", url)
             assert outcome.returncode == 0, outcome
             return json.loads(outcome.stdout)
 
@@ -205,15 +205,15 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         file_with(tmp_path / "mine/node/address.json", json.dumps({"rpc": url}))
         in_folder = noria("miner", "status", "--dir", tmp_path / "mine")
         assert json.loads(in_folder.stdout)["address"] == own["address"]
-        assert_one_line_error(noria("miner", "status", shown(NEW), "--rpc", url), 1, "is not registered")
+        assert_one_line_error(noria("miner", "status", shown(NEW), "--node", url), 1, "is not registered")
 
         # No job pays this price, so the command warns as well as printing the new terms.
-        dear = noria("miner", "update", *signing(0), "--ask-price", "2 gwei", "--rpc", url)
+        dear = noria("miner", "update", *signing(0), "--ask-price", "2 gwei", "--node", url)
         assert dear.returncode == 0, dear
         assert json.loads(dear.stdout)["address"] == shown(0).lower()
         assert "the price is too high to get work: this miner asks 2 gwei per fuel" in dear.stderr
         assert_one_line_error(
-            noria("miner", "update", *signing(NEW), "--capacity", "1", "--rpc", url), 1, "is not registered"
+            noria("miner", "update", *signing(NEW), "--capacity", "1", "--node", url), 1, "is not registered"
         )
 
         bond = BOND + 7 * NOR
@@ -229,27 +229,27 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         assert found["blsKey"] == "0x" + key(NEW).public_key.hex()
         assert (found["address"], found["bondWei"]) == (shown(NEW).lower(), str(bond))
         assert "node" not in found
-        assert_one_line_error(noria("miner", "withdraw", *signing(NEW), "--rpc", url), 1, "miner unbond")
+        assert_one_line_error(noria("miner", "withdraw", *signing(NEW), "--node", url), 1, "miner unbond")
         # The second call restarts the wait for both amounts.
         for how, left in ((["--amount", "7 NOR"], BOND), (["--all"], 0)):
-            begun = noria("miner", "unbond", *how, *signing(NEW), "--rpc", url)
+            begun = noria("miner", "unbond", *how, *signing(NEW), "--node", url)
             assert json.loads(begun.stdout)["bondWei"] == str(left), begun
             line = begun.stderr.splitlines()[-1]
             assert line.startswith(f"{format_amount(bond - left)} can be withdrawn from epoch")
             assert "at about 20" in line
             assert line.endswith("run `noria miner withdraw` then")
-        early = noria("miner", "withdraw", *signing(NEW), "--rpc", url)
+        early = noria("miner", "withdraw", *signing(NEW), "--node", url)
         assert_one_line_error(early, 1, "can be withdrawn from epoch", "at about 20")
 
         # After the unbonding period, the miner recovers the whole bond less gas.
         before = int(rpc(url, "eth_getBalance", shown(LEFT), "latest"), 16)
-        paid = noria("miner", "withdraw", *signing(LEFT), "--rpc", url)
+        paid = noria("miner", "withdraw", *signing(LEFT), "--node", url)
         assert (paid.returncode, paid.stdout) == (0, f"{format_amount(BOND)} paid out to {shown(LEFT)}\n"), (
             paid
         )
         assert BOND - NOR < int(rpc(url, "eth_getBalance", shown(LEFT), "latest"), 16) - before <= BOND
         assert_one_line_error(
-            noria("miner", "unbond", "--all", *signing(LEFT), "--rpc", url), 1, "registered"
+            noria("miner", "unbond", "--all", *signing(LEFT), "--node", url), 1, "registered"
         )
 
     asyncio.run(story())
@@ -303,7 +303,7 @@ def test_settings_are_shown_with_where_they_come_from(
 ) -> None:
     config = file_with(tmp_path / "node.toml", 'rpc_port = 1\nlog_level = "debug"\nbootstrap = []\n')
     monkeypatch.setenv("NORIA_LOG_LEVEL", "error")
-    arguments = ("config", "show", "--config", config, "--data-dir", tmp_path / "data")
+    arguments = ("config", "show", "--config", config, "--dir", tmp_path / "data")
     shown = run(*arguments)
     assert shown.returncode == 0, shown
     lines = {line.split()[0]: line.split(maxsplit=2)[1:] for line in shown.stdout.splitlines()}

@@ -1,4 +1,4 @@
-"""``noria serve-model`` and its example, with real processes."""
+"""``noria model serve`` and its example, with real processes."""
 
 import os
 import signal
@@ -39,7 +39,7 @@ def test_mistakes_are_named_before_any_money_moves(capsys, tmp_path, monkeypatch
             (["--port", taken.getsockname()[1]], "the port is taken"),
             (["--port", 0], "no model is named"),
         ]:
-            done = noria_here(capsys, "serve-model", "unknown", "--node", tmp_path, *arguments)
+            done = noria_here(capsys, "model", "serve", "unknown", "--node", tmp_path, *arguments)
             assert (bool(done.returncode), done.stderr.count("\n")) == (True, 1)
             assert words in done.stderr
 
@@ -60,7 +60,7 @@ def test_import_serve_chat_verify_and_catch_a_smaller_model(tmp_path, monkeypatc
         first, *others = network.nodes
         wait_for("contacts", lambda: all(call(first, "noria_contact", node.address) for node in others), 120)
         user = market.user()
-        command = [sys.executable, "-c", PATIENT_NORIA, "serve-model", "tiny", "--port", "0"]
+        command = [sys.executable, "-c", PATIENT_NORIA, "model", "serve", "tiny", "--port", "0"]
         command += ["--checker", "local", "--receipts", receipts, "--node", first.rpc_url]
         with (
             log.open("w") as errors,

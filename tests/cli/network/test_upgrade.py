@@ -148,7 +148,7 @@ def stores(node: Path) -> list[Path]:
 @pytest.mark.long
 def test_a_folder_schedules_moves_and_cancels_its_forks(node: Path) -> None:
     def upgrade(*words: object) -> subprocess.CompletedProcess[str]:
-        return noria("chain", "upgrade", "--data-dir", node, *map(str, words))
+        return noria("chain", "upgrade", "--dir", node, *map(str, words))
 
     chain, released = StoredChain(node), (node / "chain.json").read_bytes()
     for seconds in (chain.newest_seconds + 99, chain.newest_seconds + 1):
@@ -171,7 +171,7 @@ def test_a_folder_schedules_moves_and_cancels_its_forks(node: Path) -> None:
 @pytest.mark.slow
 def test_an_upgrade_and_a_compaction_as_json(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def run(*words: str) -> Any:
-        return json.loads(noria_here(capsys, "chain", *words, "--data-dir", node, "--json").stdout)
+        return json.loads(noria_here(capsys, "chain", *words, "--dir", node, "--json").stdout)
 
     chain = StoredChain(node)
     seconds = chain.newest_seconds + 1
@@ -189,7 +189,7 @@ def test_an_upgrade_and_a_compaction_as_json(node: Path, capsys: pytest.CaptureF
 
 @pytest.mark.slow
 def test_a_folder_without_a_chain_stays_empty(tmp_path: Path) -> None:
-    assert_one_line_error(noria("chain", "upgrade", "--data-dir", tmp_path, "--cancel"), 2, "holds no chain")
+    assert_one_line_error(noria("chain", "upgrade", "--dir", tmp_path, "--cancel"), 2, "holds no chain")
     assert_one_line_error(noria("network", "upgrade", "--dir", tmp_path), 1, "found no network")
     assert not any(tmp_path.iterdir())
 

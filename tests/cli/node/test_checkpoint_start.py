@@ -88,9 +88,9 @@ async def test_a_node_starts_at_the_printed_checkpoint_and_later_has_all_history
 
     monkeypatch.setattr(Backfill, "run", run_later)
     async with asyncio.timeout(200), FullNode(config, "noria/0") as old, serving(old) as first:
-        printed = (await asyncio.to_thread(noria, "chain", "checkpoint", "--rpc", first.http_url)).stdout
+        printed = (await asyncio.to_thread(noria, "chain", "checkpoint", "--node", first.http_url)).stdout
         assert parse_checkpoint(printed) == old.chain.tree.final
-        done = await asyncio.to_thread(noria, "chain", "checkpoint", "--rpc", first.http_url, "--json")
+        done = await asyncio.to_thread(noria, "chain", "checkpoint", "--node", first.http_url, "--json")
         final = old.chain.tree.final
         assert json.loads(done.stdout) == {
             "checkpoint": printed.strip(),
@@ -115,9 +115,7 @@ async def test_a_node_starts_at_the_printed_checkpoint_and_later_has_all_history
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "command", [["node", "--data-dir"], ["mine", "--dir"], ["network", "join", "x", "--dir"]]
-)
+@pytest.mark.parametrize("command", [["node", "--dir"], ["mine", "--dir"], ["network", "join", "x", "--dir"]])
 @pytest.mark.parametrize("flags", [["12"], ["12:0x" + "ab" * 32, "--full"]])
 def test_a_wrong_checkpoint_is_refused_before_anything_is_created(capsys, tmp_path, command, flags):
     done = noria_here(capsys, *command, tmp_path / "new", "--checkpoint", *flags)

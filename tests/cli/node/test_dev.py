@@ -71,27 +71,27 @@ def test_it_logs_blocks_transactions_and_console_messages() -> None:
 @pytest.mark.long
 def test_a_chain_in_a_data_dir_resumes_and_a_temporary_one_is_removed(tmp_path: Path) -> None:
     folder = tmp_path / "chain"
-    with noria_dev("--data-dir", folder) as node:
+    with noria_dev("--dir", folder) as node:
         account = rpc(node.url, "eth_accounts")[0]
         rpc(node.url, "eth_sendTransaction", {"from": account, "to": account, "value": "0x1"})
         rpc(node.url, "evm_mine")
         head = rpc(node.url, "eth_getBlockByNumber", "latest", False)
         assert node.stop()[0] == 0
-    with noria_dev("--data-dir", folder) as node:
+    with noria_dev("--dir", folder) as node:
         assert rpc(node.url, "eth_getBlockByNumber", "latest", False) == head
 
 
 @pytest.mark.long
 def test_a_killed_node_comes_back_with_every_block_it_reported(tmp_path: Path) -> None:
     folder = tmp_path / "chain"
-    with noria_dev("--data-dir", folder) as node:
+    with noria_dev("--dir", folder) as node:
         account = rpc(node.url, "eth_accounts")[0]
         for _ in range(5):
             rpc(node.url, "eth_sendTransaction", {"from": account, "to": account, "value": "0x1"})
             rpc(node.url, "evm_mine")
         head = rpc(node.url, "eth_getBlockByNumber", "latest", False)
         assert node.stop(signal.SIGKILL)[0] == -signal.SIGKILL
-    with noria_dev("--data-dir", folder) as node:
+    with noria_dev("--dir", folder) as node:
         assert rpc(node.url, "eth_getBlockByHash", head["hash"], False) == head
 
 
@@ -105,14 +105,14 @@ def test_a_taken_port_is_one_line() -> None:
 
 @pytest.mark.long
 def test_a_data_dir_in_use_is_one_line(tmp_path: Path) -> None:
-    with noria_dev("--data-dir", tmp_path / "chain"):
-        outcome = noria("dev", "--quiet", "--port", "0", "--data-dir", tmp_path / "chain")
+    with noria_dev("--dir", tmp_path / "chain"):
+        outcome = noria("dev", "--quiet", "--port", "0", "--dir", tmp_path / "chain")
         assert_one_line_error(outcome, 1)
 
 
 def test_a_folder_with_other_things_is_left_alone(tmp_path: Path) -> None:
     letter = file_with(tmp_path / "letter.txt", "dear diary")
-    outcome = noria("dev", "--quiet", "--port", "0", "--data-dir", tmp_path)
+    outcome = noria("dev", "--quiet", "--port", "0", "--dir", tmp_path)
     assert_one_line_error(outcome, 1, str(tmp_path))
     assert [letter] == list(tmp_path.iterdir())
 
@@ -120,16 +120,16 @@ def test_a_folder_with_other_things_is_left_alone(tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write everywhere")
 def test_a_folder_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     tmp_path.chmod(0o500)
-    outcome = noria("dev", "--quiet", "--port", "0", "--data-dir", tmp_path / "chain")
+    outcome = noria("dev", "--quiet", "--port", "0", "--dir", tmp_path / "chain")
     assert_one_line_error(outcome, 1, str(tmp_path))
 
 
 @pytest.mark.long
 def test_another_chain_id_than_the_stored_one_is_refused(tmp_path: Path) -> None:
-    with noria_dev("--data-dir", tmp_path / "chain", "--chain-id", "77") as node:
+    with noria_dev("--dir", tmp_path / "chain", "--chain-id", "77") as node:
         assert int(rpc(node.url, "eth_chainId"), 16) == 77
         node.stop()
-    outcome = noria("dev", "--quiet", "--port", "0", "--data-dir", tmp_path / "chain", "--chain-id", "78")
+    outcome = noria("dev", "--quiet", "--port", "0", "--dir", tmp_path / "chain", "--chain-id", "78")
     assert_one_line_error(outcome, 1, "77", "78")
 
 

@@ -49,14 +49,14 @@ def test_contracts_of_any_size():
 
 @pytest.mark.long
 def test_a_stored_chain_keeps_its_rules_outside_its_specification(tmp_path):
-    with noria_dev("--data-dir", tmp_path, "--code-size-limit", "30000", "--base-fee", "7") as node:
+    with noria_dev("--dir", tmp_path, "--code-size-limit", "30000", "--base-fee", "7") as node:
         receipt = deploy(node.url, 30_000)
         assert rpc(node.url, "eth_getBlockByNumber", "0x1", False)["baseFeePerGas"] == "0x7"
     assert json.loads((tmp_path / "chain.json").read_text())["base_fee_per_gas"] == 10**9
-    with noria_dev("--data-dir", tmp_path) as node:
+    with noria_dev("--dir", tmp_path) as node:
         assert "error" not in rpc(node.url, "trace_transaction", receipt["transactionHash"])[0]
         assert deploy(node.url, 30_001, gas=hex(9_000_000))["status"] == "0x0"
-    outcome = noria("dev", "-p", "0", "--data-dir", tmp_path, "--code-size-limit", "40000")
+    outcome = noria("dev", "-p", "0", "--dir", tmp_path, "--code-size-limit", "40000")
     assert_one_line_error(outcome, 1, "another code size limit")
 
 

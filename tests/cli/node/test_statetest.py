@@ -72,9 +72,9 @@ def test_a_folder_is_searched_and_one_failure_decides(example: Path, tmp_path: P
     good.write_bytes(example.read_bytes())
     broken(example, tmp_path / ".hidden" / "ignored.json", "hash")
     (tmp_path / "notes.txt").write_text("not a test")
-    assert noria("evm", "statetest", tmp_path, "--jobs", "2").returncode == 0
+    assert noria("evm", "statetest", tmp_path, "--cores", "2").returncode == 0
     bad = broken(example, tmp_path / "below" / "deeper" / "bad.json", "hash")
-    outcome = noria("evm", "statetest", tmp_path, "--jobs", "2")
+    outcome = noria("evm", "statetest", tmp_path, "--cores", "2")
     assert outcome.returncode == 1
     assert [(row["file"], row["pass"]) for row in rows(outcome.stdout)] == [
         (str(good), True),
@@ -129,7 +129,7 @@ def workers_of(pid: int) -> list[int]:
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds the workers through /proc")
 def test_a_worker_that_dies_loses_no_file() -> None:
     folder = require_fixture("ethereum-tests/GeneralStateTests/stRandom")
-    command = [*NORIA, "evm", "statetest", str(folder), "--jobs", "2"]
+    command = [*NORIA, "evm", "statetest", str(folder), "--cores", "2"]
     with subprocess.Popen(
         command,
         stdout=subprocess.PIPE,

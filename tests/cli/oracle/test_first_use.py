@@ -74,7 +74,7 @@ def await_line(process, pattern: str) -> str:
 
 @pytest.mark.long
 def test_a_signer_survives_outages_and_restarts_and_keeps_its_api_key(tmp_path, monkeypatch):
-    file, options = tmp_path / "price.json", ("--quiet", "--data-dir", tmp_path / "chain")
+    file, options = tmp_path / "price.json", ("--quiet", "--dir", tmp_path / "chain")
     with ExitStack() as stack:
         node = stack.enter_context(noria_dev(*options, port=free_port()))
         api = stack.enter_context(HttpsServer(tmp_path, tls=False))

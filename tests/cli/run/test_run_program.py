@@ -244,7 +244,7 @@ def test_a_limit_in_seconds_ends_a_program_that_has_fuel(
 ) -> None:
     began = time.monotonic()
     done = noria(
-        "run", folder / "endless.wasm", "--fuel", "3e13", "--seconds", "0.5", environment=environment
+        "run", folder / "endless.wasm", "--fuel", "3e13", "--time-limit", "0.5s", environment=environment
     )
     assert_one_line_error(done, 1, "seconds")
     assert time.monotonic() - began < 30

@@ -39,7 +39,7 @@ BEGINNING = {
     "oracle gateway": (PAYING["oracle gateway"], None),
     "oracle ask": ("source.json", None),
     "oracle publish": ("source.json", None),
-    "data publish": ("a.csv", "--resume cardio --folder sets"),
+    "data publish": ("a.csv", "--resume cardio --dir sets"),
     "data requests": ("", "--refund"),
     "app list": ("", None),
     "child status": ("shop", None),
@@ -47,7 +47,7 @@ BEGINNING = {
 }
 """Arguments with which a faucet pays or nothing is spent, and arguments that need an earlier account."""
 FIRST_USE = {
-    *("wallet new", "wallet address", "wallet faucet", "job run", "job submit", "model serve", "serve-model"),
+    *("wallet new", "wallet address", "wallet faucet", "job run", "job submit", "model serve"),
     *("network up", "network use", "network create", "network join"),
 }
 """They create the wallet, and a faucet or an invitation fills it. Their own tests begin without one."""
@@ -56,7 +56,7 @@ FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
 WITH_OR_WITHOUT = {"app status", "app get", "app open"}
 """They show more with an account, and create none."""
 WITHOUT_WALLET = {
-    *("job disputes", "job list", "job show", "job status", "job explain", "job logs", "job receipts"),
+    *("job disputes", "job list", "job show", "job explain", "job logs", "job receipts"),
     *("run", "example", "price", "web", "court show", "receipt verify", "program inspect", "program list"),
     *("runtime list", "runtime install", "runtime export", "runtime import", "runtime verify"),
     *("data try", "data approve", "data revoke", "data release", "data log", "data list"),

@@ -47,7 +47,7 @@ def empty_keystore(tmp_path: Path) -> list[str]:
 def test_from_an_account_that_the_node_holds(node: DevProcess, empty_keystore: list[str]) -> None:
     before = balance(node, RECEIVER)
     outcome = noria(
-        *("send", "--to", RECEIVER, "--value", "1.5 NOR", "--from", address(0), "--rpc", node.url),
+        *("send", "--to", RECEIVER, "--amount", "1.5 NOR", "--from", address(0), "--node", node.url),
         *empty_keystore,
     )
     assert outcome.returncode == 0, outcome
@@ -58,8 +58,8 @@ def test_from_an_account_that_the_node_holds(node: DevProcess, empty_keystore: l
 def test_signed_with_a_key_from_a_file(node: DevProcess, key_file: Path) -> None:
     before = balance(node, RECEIVER), balance(node, address(1))
     outcome = noria(
-        *("send", "--to", RECEIVER, "--value", "7 gwei", "--private-key-file", key_file),
-        *("--rpc", node.url, "--json"),
+        *("send", "--to", RECEIVER, "--amount", "7 gwei", "--private-key-file", key_file),
+        *("--node", node.url, "--json"),
     )
     assert outcome.returncode == 0, outcome
     receipt = json.loads(outcome.stdout)
@@ -74,8 +74,8 @@ def test_a_call_may_need_more_gas_than_was_estimated_and_a_payment_may_not(
 ) -> None:
     def gas_limit(data: str) -> tuple[int, int]:
         outcome = noria(
-            *("send", "--to", RECEIVER, "--value", "1 wei", "--private-key-file", key_file),
-            *("--data", data, "--rpc", node.url, "--json"),
+            *("send", "--to", RECEIVER, "--amount", "1 wei", "--private-key-file", key_file),
+            *("--data", data, "--node", node.url, "--json"),
         )
         assert outcome.returncode == 0, outcome
         receipt = json.loads(outcome.stdout)
@@ -92,7 +92,7 @@ def test_signed_with_a_key_from_the_keystore(node: DevProcess, tmp_path: Path) -
     Keystore(store, scrypt_n=2).import_key(dev_accounts(3)[2].private_key, "correct horse")
     right = file_with(tmp_path / "right.txt", "correct horse\n")
     wrong = file_with(tmp_path / "wrong.txt", "battery staple\n")
-    command = ["send", "--to", RECEIVER, "--value", "3 wei", "--from", address(2), "--rpc", node.url]
+    command = ["send", "--to", RECEIVER, "--amount", "3 wei", "--from", address(2), "--node", node.url]
     command += ["--keystore", str(store), "--password-file"]
     before = balance(node, RECEIVER)
     assert_one_line_error(noria(*command, wrong), 1, "wrong password")
@@ -115,13 +115,13 @@ def test_signed_with_a_key_from_the_keystore(node: DevProcess, tmp_path: Path) -
     ],
 )
 def test_a_bad_amount_is_refused_before_anything_is_sent(value: str, word: str) -> None:
-    outcome = noria("send", "--to", RECEIVER, "--value", value, "--from", address(0))
+    outcome = noria("send", "--to", RECEIVER, "--amount", value, "--from", address(0))
     assert_one_line_error(outcome, 2, word)
 
 
 def test_addresses_are_checked(key_file: Path) -> None:
     mistyped = "0xF39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
-    outcome = noria("send", "--to", mistyped, "--value", "1 wei", "--private-key-file", key_file)
+    outcome = noria("send", "--to", mistyped, "--amount", "1 wei", "--private-key-file", key_file)
     assert_one_line_error(outcome, 2, "EIP-55 checksum")
     outcome = noria("send", "--to", RECEIVER, "--from", address(0), "--private-key-file", key_file)
     assert_one_line_error(outcome, 2, address(1))
@@ -131,7 +131,7 @@ def test_addresses_are_checked(key_file: Path) -> None:
 def test_the_wallet_pays_by_default(node: DevProcess, tmp_path: Path) -> None:
     user = {"NORIA_WALLET": str(tmp_path), "NORIA_NODE": node.url, "NORIA_RPC": ""}
     wallet = json.loads(noria("wallet", "faucet", "--json", environment=user).stdout)["address"]
-    outcome = noria("send", "--to", RECEIVER, "--value", "1 NOR", "--json", environment=user)
+    outcome = noria("send", "--to", RECEIVER, "--amount", "1 NOR", "--json", environment=user)
     assert json.loads(outcome.stdout)["from"] == wallet.lower()
 
 
@@ -143,28 +143,28 @@ def test_the_old_variable_outranks_the_common_one(node: DevProcess, key_file: Pa
 
 
 def test_an_account_without_a_key(node: DevProcess, empty_keystore: list[str]) -> None:
-    outcome = noria("send", "--to", RECEIVER, "--from", NOBODY, "--rpc", node.url, *empty_keystore)
+    outcome = noria("send", "--to", RECEIVER, "--from", NOBODY, "--node", node.url, *empty_keystore)
     assert_one_line_error(outcome, 1, NOBODY)
 
 
 def test_a_refused_transaction_is_reported(node: DevProcess, key_file: Path) -> None:
     outcome = noria(
-        *("send", "--to", RECEIVER, "--value", "1000000 NOR", "--private-key-file", key_file),
-        *("--rpc", node.url),
+        *("send", "--to", RECEIVER, "--amount", "1000000 NOR", "--private-key-file", key_file),
+        *("--node", node.url),
     )
     assert_one_line_error(outcome, 1, "insufficient funds")
 
 
 def test_a_node_that_is_not_there(key_file: Path, no_node: str) -> None:
     url = f"http://{no_node}"
-    outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--rpc", url)
+    outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--node", url)
     assert_one_line_error(outcome, 1, url, "refused")
 
 
 @pytest.mark.parametrize("url", ["ftp://{}", "{}", "http://", "http://[", "http://127.0.0.1:99999"])
 def test_an_invalid_url_is_refused(key_file: Path, url: str, no_node: str) -> None:
     url = url.format(no_node)
-    outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--rpc", url)
+    outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--node", url)
     assert_one_line_error(outcome, 2, "--node")
 
 
@@ -172,8 +172,8 @@ def test_an_invalid_url_is_refused(key_file: Path, url: str, no_node: str) -> No
 def test_it_stops_waiting_and_says_so(key_file: Path) -> None:
     with noria_dev("--quiet", "--block-time", "3600") as slow:
         outcome = noria(
-            *("send", "--to", RECEIVER, "--value", "1 wei", "--private-key-file", key_file),
-            *("--rpc", slow.url, "--wait", "0.2"),
+            *("send", "--to", RECEIVER, "--amount", "1 wei", "--private-key-file", key_file),
+            *("--node", slow.url, "--timeout", "0.2s"),
         )
     assert_one_line_error(outcome, 1, "was sent", "0.2 s")
     assert "waiting for a block" in outcome.stderr
@@ -190,7 +190,7 @@ def test_it_stops_waiting_and_says_so(key_file: Path) -> None:
     ids=range(4),
 )
 def test_a_likely_mistake_stops_only_a_terminal(node, key_file, capsys, monkeypatch, to, data, danger):
-    command = ("send", "--to", to, "--value", "1 wei", "--data", data, "--private-key-file", key_file)
+    command = ("send", "--to", to, "--amount", "1 wei", "--data", data, "--private-key-file", key_file)
     before = balance(node, address(1))
     with monkeypatch.context() as patch:
         patch.setattr("sys.stdin", Terminal("n\n"))
@@ -211,10 +211,12 @@ def test_a_payment_on_a_child_is_checked_too(node, key_file, capsys, monkeypatch
 
 
 def test_a_pending_payment_is_named_before_another(node, key_file, capsys):
-    command = ("send", "--to", address(0).lower(), "--value", "1 wei", "--private-key-file", key_file)
+    command = ("send", "--to", address(0).lower(), "--amount", "1 wei", "--private-key-file", key_file)
     rpc(node.url, "evm_setAutomine", False)
     try:
-        first, second = (noria_here(capsys, *command, "--node", node.url, "--wait", "0.01") for _ in range(2))
+        first, second = (
+            noria_here(capsys, *command, "--node", node.url, "--timeout", "0.01s") for _ in range(2)
+        )
     finally:
         rpc(node.url, "evm_mine")
         rpc(node.url, "evm_setAutomine", True)

@@ -92,7 +92,7 @@ def test_scripts_share_a_job_until_a_payment_its_guard_or_the_networks_end_close
     assert desk.noria("job", "receipts", "1").count(" fuel ") == 8
     balance = json.loads(desk.noria("wallet", "balance", "--json"))
     assert "lingers for" in balance["jobs"][0]["returns"]
-    desk.noria("send", "--to", balance["address"], "--value", f"{int(balance['wei']) + NOR} wei")
+    desk.noria("send", "--to", balance["address"], "--amount", f"{int(balance['wei']) + NOR} wei")
     assert desk.run(linger=0.5)[0]["job"] == 2
     desk.run(linger=0, dies="before parking")
     wait_for("the guard closes the job", lambda: desk.rows()[0].state != "running", SECONDS)

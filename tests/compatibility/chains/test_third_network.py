@@ -85,7 +85,7 @@ async def test_the_later_forks_change_contracts_and_none_of_their_records(stored
     folder = NodeFolder(shutil.copytree(reading.node_folder(stored).path, tmp_path / "node"))
     with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
         old = engine.head
-    run = noria("chain", "upgrade", "--data-dir", folder.path, "--at", str(old.timestamp + 60))
+    run = noria("chain", "upgrade", "--dir", folder.path, "--at", str(old.timestamp + 60))
     assert "the forks repairs, defences, handover and keepers" in run.stdout, run.stderr
     with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
         access = reading.EngineAccess(engine)
@@ -110,7 +110,7 @@ async def test_the_funded_child_crosses_the_fork_defences_and_pays_out(stored, t
     key = open_wallet(stored / reading.USER / "wallet", create=False).key
     with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
         old = engine.head
-    noria("chain", "upgrade", "--data-dir", folder.path, "--at", str(old.timestamp + 60))
+    noria("chain", "upgrade", "--dir", folder.path, "--at", str(old.timestamp + 60))
     spec = folder.specification(None)
     with closing(Engine(str(folder.engine), spec.engine_json())) as engine:
         async with DevChain(engine, spec, clock=lambda: old.timestamp) as chain:
@@ -143,7 +143,7 @@ async def test_a_node_and_a_childs_commands_warn_of_the_missing_fork(stored, tmp
     with structlog.testing.capture_logs() as logged:
         async with served_alone(stored, tmp_path) as url:
             for words in (("list",), ("status", "1", "--account", "0x" + PAYEE.hex())):
-                run = await asyncio.to_thread(noria, "child", *words, "--parent", url)
+                run = await asyncio.to_thread(noria, "child", *words, "--node", url)
                 assert run.returncode == 0, run
                 assert run.stderr.count(f"warning: {LACKS_DEFENCES}") == 1
     [line] = [each for each in logged if each["event"] == "fork_missing"]

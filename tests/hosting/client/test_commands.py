@@ -79,7 +79,7 @@ def test_the_life_of_an_application(tmp_path, monkeypatch):
         failed = owner.run(*DEPLOY)
         assert "error: the start-up has failed on the hosts" in failed.stderr
         assert "old book" in failed.stderr
-        assert_one_line_error(owner.run("app", "rollback", "book", "--to", 7), 1, "that hosts keep: 1")
+        assert_one_line_error(owner.run("app", "rollback", "book", "--version", 7), 1, "that hosts keep: 1")
 
         owner.says("app", "restore", "book", "a.tar")
         assert owner.says("app", "get", "book", "-d", "c") == "two:ac"

@@ -154,7 +154,7 @@ def bond_by_hand(network: PublicLab) -> None:
     request = command.line_with("waiting for funds")
     assert CONTACT in request
     amount, receiver = re.search(r"send (\S+) NOR to (0x\w+)", request).groups()
-    founder.noria(f"send --to {receiver} --value {amount}NOR --from {miner_of(founder)}").finish()
+    founder.noria(f"send --to {receiver} --amount {amount}NOR --from {miner_of(founder)}").finish()
     command.line_with("registered with a bond")
 
 

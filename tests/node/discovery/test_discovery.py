@@ -214,7 +214,7 @@ async def test_the_status_reports_finality_reachability_and_a_wrong_clock(
 async def test_the_command_names_the_silent_peer_and_obeys_ctrl_c(tmp_path: Path, has_program: bool) -> None:
     with closed_port() as port:
         process = await asyncio.create_subprocess_exec(
-            *NORIA, "node", "--spec", Machines(tmp_path).spec, "--data-dir", tmp_path / "node",
+            *NORIA, "node", "--spec", Machines(tmp_path).spec, "--dir", tmp_path / "node",
             "--listen", LOOPBACK, "--rpc-port", "0", "--bootstrap", f"/ip4/127.0.0.1/tcp/{port}",
             *(["--programs", str(tmp_path)] if has_program else []),
             stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,

@@ -185,7 +185,7 @@ async def test_a_full_node_prunes_only_if_its_settings_and_its_folder_permit_it(
 
 def test_verification_names_the_removed_blocks(folder: Path) -> None:
     (folder / "spin.wasm").write_bytes(SPIN)
-    done = noria("chain", "verify", "--data-dir", folder / "node1", "--programs", folder)
+    done = noria("chain", "verify", "--dir", folder / "node1", "--programs", folder)
     assert_one_line_error(done, 1, "has removed the blocks before", "keep_blocks_days = 0")
 
 
@@ -193,10 +193,10 @@ def test_a_compacted_archive_prunes_mines_and_rebuilds_a_lost_engine(folder: Pat
     data = folder / "node0" / "engine" / "data.mdb"
     assert (
         "all states and all blocks"
-        in noria("chain", "compact", "--data-dir", folder / "node0", "--archive").stdout
+        in noria("chain", "compact", "--dir", folder / "node0", "--archive").stdout
     )
     before = data.stat().st_size
-    done = noria("chain", "compact", "--data-dir", folder / "node0")
+    done = noria("chain", "compact", "--dir", folder / "node0")
     assert "the states from block" in done.stdout, done
     assert "copying the states" in done.stderr
     assert data.stat().st_size < before
@@ -221,12 +221,12 @@ def test_compaction_refuses_bad_input_a_running_node_and_a_full_disk(
     node = NodeFolder(folder / "node0")
 
     def refused(code: int, reason: str, *arguments: str | Path) -> None:
-        assert_one_line_error(noria_here(capsys, "chain", "compact", "--data-dir", *arguments), code, reason)
+        assert_one_line_error(noria_here(capsys, "chain", "compact", "--dir", *arguments), code, reason)
 
     refused(1, "holds no chain", folder / "missing")
     assert not (folder / "missing").exists()
-    refused(2, "pass 10 to", node.path, "--keep-blocks-days", "3")
-    refused(2, "cannot be combined", node.path, "--keep-blocks-days", "20", "--archive")
+    refused(2, "pass 10 to", node.path, "--keep-blocks", "3d")
+    refused(2, "cannot be combined", node.path, "--keep-blocks", "20d", "--archive")
     node.lock()
     refused(1, "is in use by process", node.path)
     node.release()

@@ -180,7 +180,7 @@ async def test_the_command_deploys_warns_and_adopts(world, tmp_path):
     await world.post(2400 * 10**8, feed)
 
     async def run(*options):
-        command = ["oracle", "mirror", checksum_address(feed.address), "--chain", "shop", "--once", *options]
+        command = ["oracle", "mirror", checksum_address(feed.address), "--child", "shop", "--once", *options]
         command += ["--node", world.main.url, "--private-key-file", str(key)]
         return await asyncio.to_thread(CliRunner().invoke, app, command, catch_exceptions=False)
 

@@ -88,7 +88,7 @@ class Reporters:
 
     async def start(self, *options: Any) -> None:
         """Create the network, or restart its stopped nodes."""
-        await self.manage("up", "--wait-seconds", LIMIT_SECONDS, *options)
+        await self.manage("up", "--timeout", f"{LIMIT_SECONDS}s", *options)
         self.network = load_network(self.folder)
 
     async def corrupt(self, *liars: NodeEntry) -> None:

@@ -62,7 +62,7 @@ async def test_seven_reporters_serve_two_chains_although_one_dies_and_one_lies(t
         await sender.send_call(b"", code, timeout_seconds=LIMIT_SECONDS)
         shop = await world.start("shop", followers=0, commit_seconds=2)
         await reporters.pay("fund", format_data(consumer), "1 NOR")
-        naming = ("shop", shop.number, "--url", shop.url, "--parent", world.main.url)
+        naming = ("shop", shop.number, "--url", shop.url, "--node", world.main.url)
         await output(user.noria("child", "add", *naming))
         shop.command(user, "deposit", "10 NOR")
         await eventually("the deposit arrives", lambda: shop.node.balance(user.address))
@@ -84,7 +84,7 @@ async def test_seven_reporters_serve_two_chains_although_one_dies_and_one_lies(t
         feed = format_data(reporters.feed)
 
         async def is_mirrored() -> bool:
-            lines = await reporters.pay("mirror", feed, "--chain", "shop", "--once", "--json")
+            lines = await reporters.pay("mirror", feed, "--child", "shop", "--once", "--json")
             mirror = parse_data(json.loads(lines.splitlines()[-1])["mirror"])
             return await read(shop.node, on_child, "price(address)", mirror) == 2400 * DOLLAR
 

@@ -118,7 +118,7 @@ class ChildChain:
         """
         options = ["--port", str(port), *([] if bond is None else ["--bond", f"{_wei(bond)} wei"])]
         options += [] if rate is None else ["--rate", str(rate)]
-        options += [] if block_every is None else [f"--block-every={block_every}"]
+        options += [] if block_every is None else [f"--block-every={block_every:f}s"]
         if courier_money is None:
             options.append("--no-message-relayer")
         else:

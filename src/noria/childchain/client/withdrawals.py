@@ -148,11 +148,11 @@ async def check_destination(
         raise ChildError(f"nobody can spend money at {shown}: choose another recipient")
     if target is not None:
         if target.number == session.child.number:
-            raise ChildError(f"the money is already on {target.label}: omit --to to reach the main chain")
+            raise ChildError(f"the money is already on {target.label}: omit --to-child to withdraw it")
         state = await final_child(session.access, target)
         await _check_neither_is_kept(session, target)
         if state.operator is None:
-            raise DepositRefused(f"{target.label} has no operator: omit --to to reach the main chain")
+            raise DepositRefused(f"{target.label} has no operator: omit --to-child to reach the main chain")
         await _check_batches(session, target)
     if not allow_contract and (danger := await _danger(session, recipient, target)):
         await confirm_unsafe_recipient(session, danger)
@@ -178,7 +178,7 @@ async def _check_batches(session: BaseSession, target: KnownChild) -> None:
         session.report(Step("warning", doubt))
         return
     if fault is not None:
-        raise DepositRefused(f"{target.label} has a false batch ({fault}): omit --to to reach the main chain")
+        raise DepositRefused(f"{target.label} has a false batch ({fault}): omit --to-child to withdraw")
 
 
 async def _danger(session: BaseSession, recipient: Address, target: KnownChild | None) -> str | None:

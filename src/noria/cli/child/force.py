@@ -40,9 +40,7 @@ async def force(
     nonce: Annotated[int | None, typer.Option(help="Nonce.", show_default="the next committed one")] = None,
     room: Annotated[
         int | None,
-        typer.Option(
-            parser=Size(bare="bytes"), help="State that it may use, such as 64KiB.", show_default="measured"
-        ),
+        typer.Option(parser=Size(), help="State that it may use, such as 64KiB.", show_default="measured"),
     ] = None,
     wait: Annotated[bool, typer.Option(help="Wait until it has run, and remove an idle operator.")] = True,
     history: HistoryOptions,

@@ -35,7 +35,7 @@ def build(
     size: Annotated[
         list[int] | None,
         typer.Option(
-            parser=Size(bare="GiB"),
+            parser=Size(least=1 << 30),
             help="Enclave size: 2GiB, 8GiB, 32GiB or 128GiB. May be repeated.",
             show_default="all",
         ),

@@ -42,9 +42,6 @@ COMMANDS: Final = {
     ),
     "list": Lazy("job.commands:list_jobs", "List the jobs of this machine and of its wallet, newest first."),
     "show": Lazy("job.commands:show", "Show a job's spending, progress, miners and disputes."),
-    "status": Lazy(
-        "job.commands:show", "Show a job's spending, progress, miners and disputes.", is_alias=True
-    ),
     "explain": Lazy("job.commands:explain", "Explain a job's state, or why it is waiting."),
     "collect": Lazy(
         "job.collect:collect", "Fetch the files of a submitted script, or the results of a detached job."

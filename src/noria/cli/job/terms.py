@@ -93,7 +93,7 @@ class JobTermOptions:
     deadline: Annotated[
         float | None,
         typer.Option(
-            parser=Duration(bare="s", least=1),
+            parser=Duration(least=1),
             help="Time until any account may close the job, such as 10min.",
             show_default="none",
         ),

@@ -22,8 +22,6 @@ app = typer.Typer(help="Inspect a node's settings.", no_args_is_help=True)
 )
 def show(
     config: ConfigOption = None,
-    # This released flag never reads a miner's settings, so it is no plain alias of --dir.
-    data_dir: Annotated[Path | None, typer.Option(hidden=True)] = None,
     folder: Annotated[
         Path | None,
         typer.Option("--dir", help="A node's, miner's, member's or founder's folder."),
@@ -32,12 +30,10 @@ def show(
     """Print every setting of a node's next start, with its value and its source."""
     from noria.operate.network.group.settings import folder_settings, has_miner
 
-    if folder is not None and data_dir is not None:
-        raise BadArgument("the folder is named twice: pass only --dir")
     if folder is None or not has_miner(folder):
         if folder is not None and config is None:
             warn(f"{folder} contains no miner, so these are the settings of `noria node`")
-        _, settings = load_settings(config, {"data_dir": folder or data_dir})
+        _, settings = load_settings(config, {"data_dir": folder})
     elif config is not None:
         raise BadArgument("a miner's folder has its own settings: remove --config and NORIA_CONFIG")
     else:

@@ -89,7 +89,6 @@ class DevOptions:
         Path | None,
         typer.Option(
             "--dir",
-            "--data-dir",
             help="Store the chain in this folder. By default, the chain is deleted on exit.",
         ),
     ] = None

@@ -27,14 +27,11 @@ class Lazy:
         The first paragraph of the command's help, which the group's help shows without the import.
     panel
         The heading under which the group's help lists the command.
-    is_alias
-        Whether this is a second name of a command. The help does not list it.
     """
 
     target: str
     summary: str
     panel: str | None = None
-    is_alias: bool = False
 
 
 def lazy_group(table: Mapping[str, Lazy]) -> type[TyperGroup]:
@@ -54,7 +51,7 @@ def lazy_group(table: Mapping[str, Lazy]) -> type[TyperGroup]:
             """Return a stand-in that is enough for the list in the help and for completion."""
             if (lazy := table.get(cmd_name)) is None:
                 return None
-            return TyperCommand(cmd_name, help=lazy.summary, rich_help_panel=lazy.panel, hidden=lazy.is_alias)
+            return TyperCommand(cmd_name, help=lazy.summary, rich_help_panel=lazy.panel)
 
         def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
             name, _, rest = super().resolve_command(ctx, args)
@@ -81,7 +78,6 @@ class _Commands(Mapping[str, Any]):
             entry.name = name
             holder.registered_commands.append(entry)
         command = typer.main.get_group(holder).commands[name]
-        command.hidden = self.table[name].is_alias
         respell(command)
         add_suggestions(command)
         return command

@@ -2,7 +2,7 @@
 
 `Duration`, `Size` and `Amount` are the types of options: ``typer.Option(parser=Duration())``. Typer passes
 them an option's default too, which is a number already. A new option sets no ``bare`` unit, which exists only
-for the options that a release has read as plain numbers.
+for anvil's options and for the plain numbers that stored systemd units may contain.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Duration:
     Attributes
     ----------
     bare
-        The unit of a number without one. By default, such a number is refused.
+        The unit of a number without one. By default, such a number is refused unless it is 0.
     unit
         The unit of the result, of `least` and of `most`.
     is_whole
@@ -64,8 +64,8 @@ class Duration:
         if self.bare is not None:
             with suppress(ValueError):
                 return float(text) * TIME_UNITS[self.bare]
-        # A bare number has several readings, and so has 1M.
-        return duration_seconds(text) if text.islower() else math.nan
+        # Any bare number but 0 has several readings, and so has 1M.
+        return duration_seconds(text) if text.islower() or text == "0" else math.nan
 
     def _format(self, number: float) -> str:
         seconds = float(number) * TIME_UNITS[self.unit]

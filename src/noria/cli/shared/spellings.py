@@ -1,7 +1,7 @@
 """How the help spells a command's parameters: one flag for each option, and plain names for values.
 
-An option that declares several long flags shows the first. The others are hidden aliases, so
-``typer.Option("--node", "--rpc")`` renames a released flag without breaking a script.
+An option that declares several long flags shows only the first, and the others are hidden aliases. In this
+way ``dev`` accepts anvil's flags, and ``mine`` and ``node`` those that stored systemd units may contain.
 """
 
 from __future__ import annotations

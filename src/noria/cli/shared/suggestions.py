@@ -20,6 +20,7 @@ SYNONYMS: Final = (
 ELSEWHERE: Final = {
     "version": "--version",
     "completion": "--install-completion",
+    "serve-model": "model serve",
     "miner start": "mine",
     "miner run": "mine",
     "app update": "deploy",

@@ -105,7 +105,7 @@ def test_the_advice_keeps_the_home_folder_through_updates_a_rollback_and_a_backu
     Path("app.py").write_text(SERVER + "# changed")
     update = noria(*DEPLOY, *COMMAND)
     assert (update.returncode, "warning" in update.stderr) == (0, False), update.stderr
-    back = noria("app", "rollback", "dash", "--to", "1")
+    back = noria("app", "rollback", "dash", "--version", "1")
     assert (back.returncode, "warning" in back.stderr) == (0, False), back.stderr
     assert shell(f"{WRITE}; cat ~/.app/notes; echo x > /tmp/late") == "saved\n"
 

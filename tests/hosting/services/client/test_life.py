@@ -107,7 +107,7 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     with pytest.raises(urllib.error.HTTPError, match="401") as refused:
         visit(url)
     refused.value.close()
-    back = noria("app", "rollback", "dash", "--to", "1")
+    back = noria("app", "rollback", "dash", "--version", "1")
     assert (back.returncode, "the visitors stay limited to members" in back.stderr) == (0, True), back.stderr
     assert "serving one" in says("app", "exec", "dash", "--", "cat", "app.py")
 
