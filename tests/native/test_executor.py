@@ -286,7 +286,7 @@ def test_joblib_runs_its_loops_natively(executor):
             assert loop() == list(map(str, range(20)))
     with pytest.raises(noria.joblib.InvalidSetting, match="no setting memory"):
         joblib.parallel_config(backend="noria", memory="1 GiB")
-    with pytest.raises(ValueError, match=r"^audit "):
+    with pytest.raises(noria.joblib.InvalidSetting, match="no setting audit, which needs the sandbox"):
         joblib.parallel_config(backend="noria", native=True, audit=0.1)
 
 

@@ -557,7 +557,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         wish = self._backend.native.wish
         if isinstance(self._job, LocalJob):
             for_miners = {"gpu_price": gpu_price, "miners": miners, "labels": labels}
-            check_options(ExecutorKind.LOCAL_NATIVE, for_miners)
+            used = [name for name, value in for_miners.items() if value is not None]
+            check_options(ExecutorKind.LOCAL_NATIVE, used)
         else:
             require_narrower(changes.get("connect", ()), self._hired_for)
             if miners is not None or labels is not None:

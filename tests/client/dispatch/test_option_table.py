@@ -28,15 +28,10 @@ CONSTRUCTORS = {
 
 
 def complaint(kind, **options):
-    if kind is not ExecutorKind.PROGRAM:
-        with pytest.raises(TypeError) as refused:
-            CONSTRUCTORS[kind](**options)
-        return str(refused.value)
-    # The budget ends the constructor before it looks for a node.
-    with pytest.warns(UserWarning, match="ignores") as caught, pytest.raises(ValueError, match="budget"):
-        ProgramExecutor(bytes(32), 0, **options)
-    assert caught[0].filename == __file__
-    return str(caught[0].message)
+    program = [bytes(32)] if kind is ExecutorKind.PROGRAM else []
+    with pytest.raises(TypeError) as refused:
+        CONSTRUCTORS[kind](*program, **options)
+    return str(refused.value)
 
 
 @pytest.mark.parametrize("kind", ExecutorKind)
@@ -52,7 +47,7 @@ def test_each_other_option_is_explained(kind):
     for name in OPTIONS.keys() - options_of(kind):
         reason = why_missing(kind, name)
         assert reason
-        assert re.search(f"{name}.* {re.escape(reason)}", complaint(kind, **{name: 1}))
+        assert re.search(f"{name}.* {re.escape(reason)}", complaint(kind, **{name: None}))
 
 
 @pytest.mark.parametrize("kind", ExecutorKind)
@@ -100,8 +95,8 @@ def test_a_local_jail_does_not_drop_detach_silently():
     options = {"local": True, "native": True, "detach": "1d"}
     with pytest.raises(ValueError, match="detach needs miners"):
         Pool(**options)
-    with pytest.warns(UserWarning, match="ignores detach"), parallel_config("noria", **options):
-        pass
+    with pytest.raises(TypeError, match="detach, which needs miners"):
+        parallel_config("noria", **options)
 
 
 @pytest.mark.slow

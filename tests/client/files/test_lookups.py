@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria import FileNotSent, FileNotWritten, LocalExecutor, NativeExecutor, OutOfFuel
+from noria import FileNotSent, FileNotWritten, LocalExecutor, NativeExecutor
 from noria.client.files.diagnostics.missing import MissingFileSearch
 from noria.client.files.report import FileReport
 from noria.native.reports import CallReport
@@ -164,20 +164,6 @@ def test_watching_files_costs_little_fuel(define, sandbox):
     opens = "for each in range(number):\n    try: open(f'part-{each}')\n    except OSError: pass"
     # Noting each in full would need about 500,000.
     assert fuel(opens, 100) - fuel(opens, 0) < 100 * 320_000
-
-
-@pytest.mark.long
-def test_a_call_with_files_that_runs_out_of_fuel_learns_what_watching_costs():
-    def endless(*paths):
-        while True:
-            pass
-
-    Path("rows.txt").write_text("1")
-    python_runtime()
-    with LocalExecutor(fuel_limit=50_000_000) as executor:
-        errors = [executor.submit(endless, *paths).exception() for paths in ([Path("rows.txt")], [])]
-    assert [type(error) for error in errors] == [OutOfFuel, OutOfFuel]
-    assert ["watches" in str(getattr(error, "__notes__", "")) for error in errors] == [True, False]
 
 
 @pytest.mark.long

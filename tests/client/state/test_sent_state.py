@@ -295,39 +295,6 @@ def test_a_subclass_of_a_table_returns_with_its_metadata(sandbox, load, science)
         assert (type(levels), levels.name, levels.tolist()) == (study.Levels, "a", [1])
 
 
-def test_a_returned_table_loads_like_a_remote_unless_it_has_that_name(sandbox, load, science):
-    study = load("""
-        import pandas as pd
-        class Readings(pd.DataFrame):
-            _metadata = ["stations"]
-        class Levels(pd.Series):
-            pass
-        class Stored(pd.DataFrame):
-            def load(self): return "its own"
-        def call():
-            table = Readings({"level": [1]})
-            table.stations = ["north"]
-            return table, Levels([2]), Stored(), Readings({"load": [3]}), Levels({"load": 4})
-        def same(table): return table
-        """)
-    table, levels, stored, with_column, with_label = sandbox.submit(study.call).result()
-    assert (stored.load(), with_column.load.tolist(), with_label.load) == ("its own", [3], 4)
-    assert (type(levels.load()), levels.load().tolist()) == (study.Levels, [2])
-    assert not hasattr(study.Readings, "load")
-
-    loaded = table.load()
-    assert (type(loaded), loaded.stations, loaded.level.tolist()) == (study.Readings, ["north"], [1])
-    loaded.loc[0, "level"] = 5
-    loaded.stations.clear()
-    assert (table.load().stations, table.load().level.tolist()) == (["north"], [1])
-    assert sandbox.submit(study.same, table).result().load().equals(table)
-
-    table["load"] = 6
-    assert table.load.tolist() == [6]
-    table.load = 7
-    assert table["load"].tolist() == [7]
-
-
 LAB = {
     "lab/__init__.py": "",
     "lab/prices.txt": "tea",

@@ -14,7 +14,6 @@ from noria.native import results as decoding
 from noria.native.bootstrap.tensors import ITEM_BYTES
 from noria.native.image.origins import ModuleTransferPolicy
 from noria.native.pickling import Parcel
-from noria.primitives.voice import Once
 from noria.work.errors import MalformedResult
 from tests.native.jails import require_jail
 from tests.native.values.tensor_forms import decoded, form
@@ -101,9 +100,9 @@ def test_arguments_keep_their_elements_strides_and_alignment(executor, main):
     assert executor.submit(main.layouts, main.samples()).result() == main.layouts(main.samples())
 
 
-def test_results_are_tensors_that_can_still_be_loaded(executor, main):
+def test_results_are_tensors(executor, main):
     for came, own in zip(executor.submit(main.samples).result(), main.samples(), strict=True):
-        assert main.facts(came) == main.facts(came.load()) == main.facts(own)
+        assert main.facts(came) == main.facts(own)
         assert came.stride() == own.clone().stride()
         assert came.untyped_storage().nbytes() == own.nbytes
 
@@ -133,30 +132,12 @@ def test_mapped_and_tied_weights_train_as_here_and_each_call_starts_afresh(execu
 def test_a_state_dictionary_can_be_saved_and_passed_on(executor, main):
     main.kept, _ = executor.submit(main.train).result()
     torch.save(main.kept, file := io.BytesIO())
-    for weights in main.kept, main.kept.load(), torch.load(io.BytesIO(file.getvalue())):
+    for weights in main.kept, torch.load(io.BytesIO(file.getvalue())):
         assert weights._metadata == main.model.state_dict()._metadata
         assert not main.model.load_state_dict(weights).missing_keys
     name, has_metadata, difference = executor.submit(main.use, main.kept).result()
     assert (name, has_metadata) == ("OrderedDict", True)
-    assert torch.cat([difference, difference[:1].load()]).tolist() == [0] * 513
-
-
-def test_what_a_result_gives_can_be_loaded_too(executor):
-    result = executor.submit(torch.eye, 2).result()
-    for part in result.shape, result.dtype, result.device, result.layout:
-        assert part.load() == part
-    largest = result.max(0).load()
-    assert (largest.values.tolist(), largest.indices.tolist()) == ([1, 1], [0, 1])
-    assert result.to_sparse().load().to_dense().equal(result)
-
-
-def test_a_script_that_takes_a_tensor_for_a_remote_hears_why_it_is_none(executor, monkeypatch, capsys):
-    monkeypatch.setattr(type(Remote), "_once", Once())
-    result = executor.submit(torch.ones, 2).result()
-    assert not isinstance(1, Remote)
-    assert "isinstance" not in capsys.readouterr().err
-    assert [isinstance(result, Remote) for _ in range(2)] == [False, False]
-    assert capsys.readouterr().err.count("isinstance(value, Remote) is false for a tensor") == 1
+    assert torch.cat([difference, difference[:1]]).tolist() == [0] * 513
 
 
 def test_other_objects_stay_closed_and_have_the_same_bytes_each_time(executor, main):

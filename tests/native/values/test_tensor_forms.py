@@ -1,10 +1,9 @@
 """A miner's description of a tensor is checked before PyTorch sees it. These tests need no PyTorch."""
 
-import copy
 import ctypes
 import pickle
 import sys
-from collections import Counter, OrderedDict
+from collections import Counter
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +13,6 @@ from noria.native.bootstrap.references import FILE_BYTES
 from noria.native.bootstrap.storages import memory_of
 from noria.native.bootstrap.tensors import DIMENSIONS_MAX, STATE, UNSTORED_MAX
 from noria.native.image.sink import PickleSink
-from noria.native.values.tensors import StateDict
 from noria.work.errors import MalformedResult
 from tests.native.values.tensor_forms import decoded, form
 
@@ -58,14 +56,6 @@ def test_a_false_tensor_is_refused(changes):
 def test_a_false_state_dictionary_is_refused(state):
     with pytest.raises(MalformedResult, match="malformed tensor"):
         decoded(state, STATE)
-
-
-def test_a_state_dictionary_loads_and_pickles_as_a_plain_one():
-    state = StateDict(weight=[1])
-    state._metadata = {"": {"version": 2}}
-    for made in state.load(), copy.deepcopy(state).load(), pickle.loads(pickle.dumps(state)):
-        assert (type(made), made, vars(made)) == (OrderedDict, state, vars(state))
-        assert made["weight"] is not state["weight"]
 
 
 def test_the_memory_of_a_large_tensor_is_stored_as_an_array():

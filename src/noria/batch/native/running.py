@@ -324,6 +324,8 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         "logs": job.options.get("logs", False),
     }
     if command.is_local:
+        if of_calls["gpu_price"] is None:
+            del of_calls["gpu_price"]  # The local executor refuses this keyword, whatever its value.
         return NativeExecutor.local(**of_calls)
     options = job.options
     make = NativeExecutor if detachment is None else partial(DetachedCommandExecutor, detachment)

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import math
 import sys
-import weakref
 from collections.abc import Mapping
-from copy import deepcopy
-from functools import partial
-from typing import Any, Final, Self
+from typing import Any, Final
 
 from noria.work.science_guest import tables as plain_tables
 from noria.work.science_guest.libraries import expect, library
@@ -57,19 +54,6 @@ def own_table(tables: Mapping[str, type], name: object, plain: Any, metadata: An
         raise ValueError("a table of a class that was sent expected")
     if type(metadata) is not dict or not metadata.keys() <= {*kind._metadata} - base._internal_names_set:
         raise ValueError("attributes that the class lists in _metadata expected")
-    table = _built(kind, plain, metadata)
-    # Release 0.3.0 returned a `Remote`, so its programs call `load()`. The class's own name comes first.
-    if not hasattr(kind, "load") and "load" not in kind._metadata:
-        # A reference to the table itself would leave its memory to the garbage collector.
-        vars(table)[_LoadUnlessLabel(table, base)] = partial(_load, kind, plain.copy(deep=False), metadata)
-    return table
-
-
-def _load(kind: Any, plain: Any, metadata: dict[str, Any]) -> Any:
-    return _built(kind, plain.copy(), deepcopy(metadata))
-
-
-def _built(kind: Any, plain: Any, metadata: dict[str, Any]) -> Any:
     table = object.__new__(kind)
     vars(table).update(vars(plain), **metadata)
     # The flags refer to the table that they belong to.
@@ -77,33 +61,3 @@ def _built(kind: Any, plain: Any, metadata: dict[str, Any]) -> Any:
         table, allows_duplicate_labels=plain.flags.allows_duplicate_labels
     )
     return table
-
-
-class _LoadUnlessLabel(str):
-    """The attribute name ``load`` of one table, which matches only while the table has no such label.
-
-    pandas reads and assigns ``table.load`` as a column only if it finds no attribute. An ordinary name would
-    therefore hide a column that the user adds later, and a method would change the user's class.
-    """
-
-    __slots__ = ("_base", "_table")
-    _base: Any
-    _table: weakref.ref[Any]
-
-    def __new__(cls, table: Any, base: Any) -> Self:
-        name = super().__new__(cls, "load")
-        name._base = base
-        name._table = weakref.ref(table)
-        return name
-
-    def __eq__(self, other: object) -> bool:
-        if str.__eq__(self, other) is not True:
-            return False
-        table = self._table()
-        return table is None or "load" not in self._base.keys(table)
-
-    def __hash__(self) -> int:
-        return hash("load")
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return str, ("load",)

@@ -43,7 +43,6 @@ from noria.native.image.sink import PickleSink, PickleTooLarge
 from noria.native.image.walk import OwnedStep, ReferenceWalker
 from noria.native.packed_bootstrap import in_file
 from noria.native.pickling import CODE, reason_of, remedy_for
-from noria.native.values.tensors import StateDict
 from noria.primitives.marshalling import stable_marshal
 
 Stage: TypeAlias = Callable[[ReferenceWalker], object]
@@ -255,7 +254,7 @@ class LayerPickler(pickle.Pickler):
         owner = self._walk.owner
         kind = type(value)
         way = self._plan.way(module_of(kind) or SCRIPT)
-        is_norias = way is TransferMode.NORIA and not issubclass(kind, Pickled | StateDict)
+        is_norias = way is TransferMode.NORIA and not issubclass(kind, Pickled)
         if owner is not None and (is_norias or starts_calls(value)):
             return misses.Hole, (str(owner), NOT_IN_A_CALL)
         if way is TransferMode.COPY and is_python_class(kind) and id(kind) not in self._ready:

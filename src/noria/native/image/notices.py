@@ -110,7 +110,7 @@ class ImageWarnings:
         if "grad" in plan.modes and (training := TRAINING_NAMES & reach.names):
             self.warn(
                 f"a call uses `{min(training)}`, but is submitted under torch.no_grad() or inference_mode(), "
-                f"which reach calls since release 0.7.0: if it should compute gradients, {torch_modes.REMEDY}"
+                f"which also apply in the call: if it should compute gradients, {torch_modes.REMEDY}"
             )
         if not reach.names.isdisjoint(("environ", "getenv")):
             for text in sorted(reach.texts):

@@ -30,8 +30,8 @@ UNSENT_HIDDEN: Final = (
 IN_THE_WAY: Final = (errno.EEXIST, errno.EROFS, errno.EACCES)
 """The errors of creating or changing a file that was sent."""
 FROM_INITARGS: Final = (
-    "The call gets your {!r}, because a Path in initargs sends its files since release 0.7.0: pass "
-    "str(path) to send only the name"
+    "The call gets your {!r}, because a Path in initargs sends its files: pass str(path) to send only the "
+    "name"
 )
 
 
