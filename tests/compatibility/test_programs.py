@@ -1,4 +1,4 @@
-"""Programs as the documents of the release have them run unchanged."""
+"""Programs as the documents of the latest release have them run unchanged."""
 
 import json
 import os
@@ -23,8 +23,7 @@ def collatz(n):
 """
 LOCAL = f"""
 from concurrent.futures import as_completed, wait
-from noria import LocalExecutor
-from noria.client.errors import OutOfFuel
+from noria import LocalExecutor, OutOfFuel
 {FUNCTION}
 
 def endless():
@@ -45,9 +44,7 @@ if __name__ == "__main__":
         print(executor.stats().retries)
 """
 MARKET = f"""
-import sys
-from noria import Executor, ProgramExecutor
-from noria.client.receipt_files import verify_receipt_file
+from noria import Executor, ProgramExecutor, verify_receipt_file
 {FUNCTION}
 
 if __name__ == "__main__":

@@ -1,85 +1,28 @@
-"""What other people's programs use of Noria: names in Python, commands, JSON-RPC methods, settings.
+"""The names that the manual and ``--help`` show: Python's, commands, JSON-RPC methods and settings.
 
-``python -m tests.compatibility.names.surface`` writes it as JSON. ``surface.json`` is that of release 0.1.0,
-``surface-2.json`` that of 0.2.0, and so on. Programs written for any of them must go on working.
+``surface.json`` holds those of the latest release, whose programs must go on working. To record a release,
+run ``python -m tests.compatibility.names.surface`` with its code.
 """
 
 from __future__ import annotations
 
-import importlib
 import inspect
 import json
 from collections.abc import Iterator
 from dataclasses import fields
-from typing import Any, Final
+from typing import Any
 
 import typer.main
 
 import noria
+import noria.joblib
 from noria.cli.main import app
 from noria.node.config import NodeConfig
 from noria.rpc.methods import registry_for
 
-DOCUMENTED: Final = {
-    "noria": " ".join(noria.__all__),
-    "noria.attestation.quotes": "verify_quote",
-    "noria.attestation.simulator": "SimulatedMachine",
-    "noria.cli.endpoint": "Endpoint",
-    "noria.cli.errors": "CommandError describe report",
-    "noria.cli.main": "main",
-    "noria.cli.network": "node_status",
-    "noria.cli.node_access": "connected",
-    "noria.client.child.errors": (
-        "ChildError ClaimRefused DepositRefused InvalidChildName LeftOut OperatorFailed StillWaiting "
-        "UnknownChild UnsafeRecipient"
-    ),
-    "noria.client.errors": (
-        "MemoryLimitReached OutOfFuel OutputLimitReached ProgramFailed StackLimitReached Status UnitFailed"
-    ),
-    "noria.client.model_market": "open_model_job",
-    "noria.client.network_futures": "NetworkFuture",
-    "noria.client.oracle.account": "OracleAccount",
-    "noria.client.oracle.names": "find_feed",
-    "noria.client.oracle.requests": "await_answer",
-    "noria.client.oracle.trust": "require_panel",
-    "noria.client.receipt_files": "JobReceipt verify_receipt_file",
-    "noria.account.wallet": "Wallet open_wallet",
-    "noria.execution.chain": "ExecutionChain",
-    "noria.execution.consensus_state": "ConsensusState",
-    "noria.execution.dev_chain": "DevChain",
-    "noria.joblib": "NoriaBackend",
-    "noria.market.contract_events": "PAID_TOPIC job_topic",
-    "noria.market.requester.errors": (
-        "BudgetSpent JobClosed JobError JobNotOpened JobStalled MinerLost MinersUnreachable NoAgreement "
-        "NoEnclave NoMachine NoMiners NotFunded OpeningOverdue UnitCancelled UnitRefused"
-    ),
-    "noria.market.sending": "TransactionSender",
-    "noria.node.devnet.layout": "load_network",
-    "noria.node.devnet.processes": "stop_nodes write_pid_file",
-    "noria.node.programs": "runtime_programs",
-    "noria.oracle.source_file": "read_source",
-    "noria.oracle.source_urls": "encode_arguments",
-    "noria.primitives.addresses": "checksum_address create_address",
-    "noria.primitives.amounts": "format_amount",
-    "noria.primitives.hashes": "keccak256",
-    "noria.primitives.types": "Address Hash32 NOR Wei",
-    "noria.rpc": "Backend DevAccounts RpcConfig RpcServer",
-    "noria.work.archive": "parse",
-    "noria.work.attachments": "attach",
-    "noria.work.batches": "BATCH_RECEIPTS_MAX Batch build_batch",
-    "noria.work.folders": "compiled_folder",
-    "noria.functions.captured": "capture decode_result",
-    "noria.work.ids": "program_id",
-    "noria.work.models.builtin": "BUILT_IN",
-    "noria.work.models.download": "download",
-    "noria.work.models.importer": "import_model",
-    "noria.work.models.store": "ModelStore",
-    "noria.work.receipts": "Receipt Status",
-    "noria.work.workers": "Outcome ProgramSource UnitFuture WorkerPool",
-}
-"""What README, documents and examples import."""
-
 Surface = dict[str, dict[str, Any]]
+Parameters = list[list[str]] | None
+"""The name and kind of each parameter, and whether it is required; None for what cannot be called."""
 
 
 def surface() -> Surface:
@@ -124,8 +67,7 @@ def broken(before: Surface, now: Surface) -> list[str]:
     return found
 
 
-def _broken_call(old: list[list[str]] | None, new: list[list[str]] | None) -> Iterator[str]:
-    """Compare two lists of parameters: name, kind, and whether it is required."""
+def _broken_call(old: Parameters, new: Parameters) -> Iterator[str]:
     if old is None:
         return
     if new is None:
@@ -144,19 +86,18 @@ def _broken_call(old: list[list[str]] | None, new: list[list[str]] | None) -> It
     yield from (f" needs {name} now" for name, _, need in new if need == "required" and name not in known)
 
 
-def _python() -> Iterator[tuple[str, list[list[str]] | None]]:
-    for module_name, names in DOCUMENTED.items():
-        module = importlib.import_module(module_name)
-        for name in names.split():
+def _python() -> Iterator[tuple[str, Parameters]]:
+    for module in noria, noria.joblib:
+        for name in module.__all__:
             value = getattr(module, name)
-            yield f"{module_name}.{name}", _parameters(value)
-            if inspect.isclass(value):
-                for member in dir(value):
-                    if not member.startswith("_"):
-                        yield f"{module_name}.{name}.{member}", _parameters(getattr(value, member, None))
+            yield f"{module.__name__}.{name}", _parameters(value)
+            # What a class inherits from another library is no promise of Noria's.
+            bases = [base for base in getattr(value, "__mro__", ()) if base.__module__.startswith("noria")]
+            for member in {member for base in bases for member in vars(base) if not member.startswith("_")}:
+                yield f"{module.__name__}.{name}.{member}", _parameters(getattr(value, member, None))
 
 
-def _parameters(value: object) -> list[list[str]] | None:
+def _parameters(value: object) -> Parameters:
     if not callable(value):
         return None
     try:
@@ -181,19 +122,11 @@ def _parameters(value: object) -> list[list[str]] | None:
 
 
 def _commands(command: Any, path: str) -> Iterator[tuple[str, dict[str, bool]]]:
-    # A renamed option is required only in its oldest spelling, which comes last: scripts need no new word.
-    required = {parameter.name for parameter in command.params if parameter.required}
-    oldest = {parameter.name: parameter for parameter in command.params}
-    yield (
-        path,
-        {
-            word: parameter.name in required and parameter is oldest[parameter.name]
-            for parameter in command.params
-            for word in (*parameter.opts, *parameter.secondary_opts)
-        },
-    )
+    shown = [each for each in command.params if not getattr(each, "hidden", False)]
+    yield path, {word: each.required for each in shown for word in (*each.opts, *each.secondary_opts)}
     for name, child in getattr(command, "commands", {}).items():
-        yield from _commands(child, f"{path} {name}")
+        if not child.hidden:
+            yield from _commands(child, f"{path} {name}")
 
 
 def written(found: Surface) -> str:

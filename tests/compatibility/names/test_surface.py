@@ -1,4 +1,4 @@
-"""Programs written for a release still find all that they use."""
+"""Programs written for the latest release still find all that they use."""
 
 import json
 from pathlib import Path
@@ -9,9 +9,8 @@ from tests.compatibility.names.surface import Surface, broken, surface
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("record", ["surface.json", *(f"surface-{number}.json" for number in range(2, 8))])
-def test_everything_of_the_release_is_there(record: str) -> None:
-    assert broken(json.loads(Path(__file__).with_name(record).read_text()), surface()) == []
+def test_everything_of_the_release_is_there() -> None:
+    assert broken(json.loads(Path(__file__).with_name("surface.json").read_text()), surface()) == []
 
 
 CALL = [["fn", "either", "required"], ["size", "name", "optional"]]

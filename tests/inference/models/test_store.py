@@ -46,18 +46,16 @@ def entries(store):
     return {path.name for path in store.folder.iterdir()} - {".lock"}
 
 
-def test_a_model_is_found_by_name_id_and_blob_until_it_is_removed(store, tiny_model):
+def test_a_model_is_found_by_name_and_id_until_it_is_removed(store, tiny_model):
     model = store.install(tiny_model.module(), copier(tiny_model), name="Mine")
     for text in ("mine", "MINE", model.program_id.hex(), f"0x{model.program_id.hex().upper()}\n"):
         assert store.find(text) == model
-    assert store.blob_path(model.model_id) == model.model_path
     with pytest.raises(errors.UnknownModel, match="installed: mine"):
         store.find("other")
     with model.model_path.open("rb") as in_use:
         store.remove(model)
         assert blob_id(in_use.read()) == model.model_id
     assert not entries(store)
-    assert store.blob_path(model.model_id) is None
 
 
 def test_a_name_belongs_to_one_model(store, folder):

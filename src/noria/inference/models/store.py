@@ -163,11 +163,6 @@ class ModelStore:
             "add one with `noria model import FILE` or `noria model install smollm2`"
         )
 
-    def blob_path(self, blob: BlobId) -> Path | None:
-        """Return the file of an installed model's blob."""
-        owners = (model for model in self.installed() if blob in (model.model_id, model.tokeniser_id))
-        return next((model.folder / blob.hex() for model in owners), None)
-
     def install(
         self,
         module: bytes,
