@@ -1,4 +1,4 @@
-"""The scripts of releases 0.4.0 to 0.7.0 run again, and reuse their resume folders."""
+"""The scripts of releases 0.4.0 to 0.8.0 run again, and reuse their resume folders."""
 
 import asyncio
 import os
@@ -39,23 +39,30 @@ async def assert_reuses(stored, scratch, script, counts):
     assert "Warning" not in done.stderr
 
 
-@pytest.mark.parametrize("archive", ["state-4", "state-5", "state-6", "state-7"])
+# The next test also resumes both tiers of 0.6.0 and 0.7.0.
+@pytest.mark.parametrize(
+    "archive",
+    ["state-4", "state-5", *(pytest.param(f"state-{n}", marks=pytest.mark.soak) for n in (6, 7)), "state-8"],
+)
 async def test_the_script_prints_the_stored_results_of_both_tiers(tmp_path, archive):
     stored = unpack(archive, tmp_path / "stored")
     await assert_reuses(stored, tmp_path, "sweep", {"cubes": 5, "draws": 2})
 
 
-@pytest.mark.parametrize("archive", ["state-6", "state-7"])
-async def test_stored_calls_restore_their_missing_files_and_keep_the_replaced_one(tmp_path, archive):
+@pytest.mark.parametrize(
+    ("archive", "backup"), [("state-6", "notes/a.txt"), ("state-7", "notes/a.txt"), ("state-8", ".kept/*")]
+)
+async def test_stored_calls_restore_their_missing_files_and_keep_the_replaced_one(tmp_path, archive, backup):
     stored = unpack(archive, tmp_path / "stored")
     notes = {path: path.read_text() for path in (stored / "notes").iterdir()}
     (stored / "notes" / "b.txt").unlink()  # Only a verified result holds the content of its files.
     await assert_reuses(stored, tmp_path, "notes", {"noted": 2, "noted-natively": 2})
     assert {path: path.read_text() for path in (stored / "notes").iterdir()} == notes
-    assert (stored / ".noria-replaced" / "notes" / "a.txt").read_text() == "the first version\n"
+    assert [path.read_text() for path in (stored / ".noria-replaced").glob(backup)] == ["the first version\n"]
 
 
-async def test_a_finished_detached_run_gives_its_results_without_a_new_job(tmp_path):
-    stored = unpack("state-7", tmp_path / "stored")
+@pytest.mark.parametrize("archive", ["state-7", "state-8"])
+async def test_a_finished_detached_run_gives_its_results_without_a_new_job(tmp_path, archive):
+    stored = unpack(archive, tmp_path / "stored")
     (stored / "away.out").write_text("[0, 1, 2, 3]\n")
     await assert_reuses(stored, tmp_path, "away", {"away": 4})

@@ -9,7 +9,7 @@ from noria.client.graph.arguments import CALL_WITH
 from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.maps.chunks import CALL_SOME
 from noria.functions.capture import graph, pickled, pickling_hooks, recipes
-from noria.functions.capture.classes import class_recipes
+from noria.functions.capture.classes import class_recipes, methods
 from noria.functions.capture.large import file_writer
 from noria.functions.capture.science import estimators, libraries
 from noria.functions.captured import capture
@@ -29,6 +29,7 @@ from noria.functions.preludes.results_text import results_text
         (libraries.RESTORE_ARRAY, "cdd68c2aaeb49e2c"),
         (class_recipes.MAKE_ENUMERATION, "d52abb84c168d64d"),
         (class_recipes.ANNOTATE_MEMBERS, "f43ace8711c33f14"),
+        (recipes.guest_function(methods._absent_method), "c79e7344d40ca071"),
         (graph.EXTEND, "934f540d57aaea06"),
         (graph.KEEP_ATTRIBUTES, "204f24d14515024b"),
         (graph.KEEP_STATE, "5f438dd41a629e20"),

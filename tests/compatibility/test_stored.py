@@ -30,6 +30,7 @@ RELEASES = {
     "0.5.0": "stored-5",
     "0.6.0": "stored-6",
     "0.7.0": "stored-7",
+    "0.8.0": "stored-8",
 }
 
 
@@ -96,7 +97,7 @@ def test_the_output_of_a_call_is_its_result(found: dict[str, Any], name: str) ->
         assert decode_result(output, classes) == function(*positional, **named)
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"], indirect=True)
+@pytest.mark.parametrize("release", [*RELEASES][2:], indirect=True)
 @pytest.mark.parametrize("name", CALLS)
 def test_a_call_keeps_its_unit_id(stored: Path, name: str) -> None:
     function, positional, named = CALLS[name]

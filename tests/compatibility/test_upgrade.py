@@ -213,7 +213,7 @@ def test_light_clients_cross_the_fork_on_the_fifth_network(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    "name", [*(pytest.param(f"state-{number}", marks=pytest.mark.soak) for number in (4, 5, 6)), "state-7"]
+    "name", [*(pytest.param(f"state-{number}", marks=pytest.mark.soak) for number in range(4, 8)), "state-8"]
 )
 def test_the_service_of_a_stored_network_answers_with_its_three_visits(tmp_path: Path, name: str) -> None:
     with tarfile.open(require_released(f"{name}.tar.gz")) as archive:

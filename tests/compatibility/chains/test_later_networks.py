@@ -1,8 +1,9 @@
-"""The networks of releases 0.4.0 to 0.7.0, each with jobs, a data set and a service."""
+"""The networks of releases 0.4.0 to 0.8.0, each with jobs, a data set and a service."""
 
 import asyncio
 import json
 import shutil
+import sqlite3
 from contextlib import asynccontextmanager, closing
 
 import pytest
@@ -50,16 +51,22 @@ NOISY_INTEGERS = {
     "state-5": [819931, -173478, 526374, -28238, 651256, 15597, -3703, -3227],
     "state-6": [821112, -168205, 526258, -29810, 648126, 20014, 14629, -14210],
     "state-7": [822226, -177028, 520704, -39064, 651953, 14516, -11482, 6189],
+    "state-8": [824884, -168910, 526848, -33245, 647349, 15250, -8010, -2594],
 }
-COUNTS = {"state-5": [820, 526, 651, -4], "state-6": [821, 526, 648, 15], "state-7": [822, 521, 652, -11]}
-HEIGHTS = {"state-4": 113, "state-5": 224, "state-6": 266, "state-7": 201}
+COUNTS = {
+    "state-5": [820, 526, 651, -4],
+    "state-6": [821, 526, 648, 15],
+    "state-7": [822, 521, 652, -11],
+    "state-8": [825, 527, 647, -8],
+}
+HEIGHTS = {"state-4": 113, "state-5": 224, "state-6": 266, "state-7": 201, "state-8": 233}
 JOBS = {"state-4": 3, "state-5": 3, "state-6": 5}
-"""The archive of 0.7.0 lacks the user's journal of jobs. `test_stored.py` opens one of that release."""
+"""The later archives lack the user's journal of jobs. `test_stored.py` opens one of each release."""
 only_fourth = pytest.mark.parametrize("stored", ["state-4"], indirect=True)
-from_fifth = pytest.mark.parametrize("stored", ["state-5", "state-6", "state-7"], indirect=True)
+from_fifth = pytest.mark.parametrize("stored", ["state-5", "state-6", "state-7", "state-8"], indirect=True)
 only_sixth = pytest.mark.parametrize("stored", ["state-6"], indirect=True)
-from_sixth = pytest.mark.parametrize("stored", ["state-6", "state-7"], indirect=True)
-only_seventh = pytest.mark.parametrize("stored", ["state-7"], indirect=True)
+from_sixth = pytest.mark.parametrize("stored", ["state-6", "state-7", "state-8"], indirect=True)
+from_seventh = pytest.mark.parametrize("stored", ["state-7", "state-8"], indirect=True)
 
 
 @pytest.fixture(scope="module", params=HEIGHTS)
@@ -74,10 +81,20 @@ async def access(stored, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    "stored",
+    # The chains of 0.7.0 and 0.8.0 have the same forks.
+    [pytest.param(name, marks=[pytest.mark.soak] if name == "state-7" else []) for name in HEIGHTS],
+    indirect=True,
+)
 def test_the_whole_chain_is_executed_again(stored):
-    blocks, state = reading.blocks(stored), reading.state(stored)
-    height, _, state_root, _ = blocks["blocks"][-1]
-    assert [height, state_root] == [state["head"][0], state["head"][2]]
+    height, root, state_root, _ = reading.blocks(stored)["blocks"][-1]
+    folder = reading.node_folder(stored)
+    # Several blocks may compete at the last height, and the replay need not end at the node's head.
+    with closing(sqlite3.connect(folder.blocks)) as blocks:
+        [(payload,)] = blocks.execute("SELECT payload FROM blocks WHERE root = ?", [bytes.fromhex(root)])
+    with reading.opened_engine(folder.engine, folder.specification(None)) as engine:
+        assert (height, state_root) == (engine.head.number, engine.header(payload).state_root.hex())
     assert height >= HEIGHTS[stored.name]
 
 
@@ -249,7 +266,7 @@ async def test_the_child_crosses_the_fork_keepers_and_pays_its_old_withdrawal(st
 
 
 @pytest.mark.long
-@only_seventh
+@from_seventh
 async def test_the_keepers_folder_alone_proves_the_withdrawal_from_the_kept_child(stored, tmp_path):
     copy = shutil.copytree(stored / "kept", tmp_path / "kept")
     async with continued_chain(stored, tmp_path) as (parent, engine, spec):
@@ -257,7 +274,7 @@ async def test_the_keepers_folder_alone_proves_the_withdrawal_from_the_kept_chil
 
 
 @pytest.mark.long
-@only_seventh
+@from_seventh
 async def test_the_keepers_signed_batches_rebuild_the_kept_childs_chain(stored, access, tmp_path):
     [child] = (stored / reading.USER / "children").glob("*/2")
     (tmp_path / "rebuilt").mkdir()
