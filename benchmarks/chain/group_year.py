@@ -32,7 +32,7 @@ from noria._core import Engine
 from noria.bindings.market.calls import commit_call
 from noria.bindings.market.views import read_assignment
 from noria.bindings.typed_data import Domain, sign_voucher
-from noria.chain.group.resting_pace import RestingPace
+from noria.chain.group.idle_pace import RestingPace
 from noria.chain.pruning import STEP_RECORDS, Retention
 from noria.execution.system_contracts import SETTLEMENT
 from noria.market.miner.payment.batching import GROUP_STEADY_SECONDS, interval_seconds

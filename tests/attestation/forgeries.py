@@ -5,8 +5,7 @@ from dataclasses import replace
 
 from noria.attestation.collateral import Collateral
 from noria.attestation.quotes import TEST_ROOT
-from noria.attestation.simulated_authority import TCB_SIGNER
-from noria.attestation.simulator import SimulatedMachine
+from noria.attestation.simulator import TCB_SIGNER, SimulatedMachine
 from tests.attestation.vectors import Case, seconds
 
 ISSUED = seconds("2026-01-01T00:00Z")

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from noria.attestation.collateral import first_pem
 from noria.attestation.quotes import INTEL_ROOT, STATUSES, TEST_ROOT
-from noria.attestation.simulated_authority import PCK_AUTHORITY, ROOT, TCB_SIGNER
+from noria.attestation.simulator import PCK_AUTHORITY, ROOT, TCB_SIGNER
 from noria.primitives import rlp
 from tests.attestation.forgeries import (
     CHAIN,

@@ -13,8 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from noria.attestation import download
 from noria.attestation.download import CollateralUnavailable, download_collateral, service_address
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT, InvalidQuote, verify_quote
-from noria.attestation.simulated_authority import ROOT
-from noria.attestation.simulator import SimulatedMachine
+from noria.attestation.simulator import ROOT, SimulatedMachine
 from tests.attestation.forgeries import piece
 from tests.attestation.mock_pccs import MockPccs
 from tests.attestation.vectors import sample

@@ -21,7 +21,7 @@ from noria.attestation.quotes import (
     is_test_root,
     trim_quote,
 )
-from noria.attestation.simulated_authority import PCK_AUTHORITY, ROOT
+from noria.attestation.simulator import PCK_AUTHORITY, ROOT
 from noria.primitives.hashes import keccak256
 from tests.attestation.forgeries import DAY, ISSUED, piece, reissue, simulated, with_pieces
 from tests.attestation.vectors import SAMPLES, inputs, sample, seconds, verdicts

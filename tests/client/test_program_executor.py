@@ -13,8 +13,8 @@ import pytest
 from noria import ProgramExecutor
 from noria.account.wallet import Wallet
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
-from noria.client.job.limit_warnings import LimitWarnings
 from noria.client.job.programs import ProgramTooLarge, ProgramUnknown, given_program
+from noria.client.job.verified import LimitWarnings
 from noria.client.network_futures import NetworkFuture
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.receipt_files import verify_receipt_file

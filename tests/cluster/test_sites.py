@@ -20,7 +20,7 @@ from noria.cluster.agent import folders
 from noria.cluster.agent.store import private_folder
 from noria.cluster.messages import Offer
 from noria.cluster.native.lending import NativeLoan, lend
-from noria.cluster.native.supplier import MinerSupplier
+from noria.cluster.native.runner import MinerSupplier
 from noria.jail import trial
 from noria.jail.machine import JailUnavailable, Machine, MachineSettings
 from noria.jail.protocol.calls import Call

@@ -11,7 +11,7 @@ from noria.client.maps.chunks import CALL_SOME
 from noria.functions.capture import graph, pickled, pickling_hooks, recipes
 from noria.functions.capture.classes import class_recipes, methods
 from noria.functions.capture.large import file_writer
-from noria.functions.capture.science import estimators, libraries
+from noria.functions.capture.science import libraries
 from noria.functions.captured import capture
 from noria.functions.preludes import patch_code
 from noria.functions.preludes.results_text import results_text
@@ -33,7 +33,7 @@ from noria.functions.preludes.results_text import results_text
         (graph.EXTEND, "934f540d57aaea06"),
         (graph.KEEP_ATTRIBUTES, "204f24d14515024b"),
         (graph.KEEP_STATE, "5f438dd41a629e20"),
-        (estimators.RESTORE_ESTIMATOR, "0aa895f15213808d"),
+        (libraries.RESTORE_ESTIMATOR, "0aa895f15213808d"),
         (pickled.RESTORE, "877f2b4801dda9bf"),
         (remote.USE, "de7ba95cb5cc21f3"),
         (remote.USE_WATCHED, "d29be6c8b8a0cef7"),

@@ -10,8 +10,7 @@ import pytest
 from noria._core import Engine, InvalidProof
 from noria.childchain.hub import calls
 from noria.execution.accounts import dev_accounts
-from noria.execution.hub_extract import HubExtract
-from noria.execution.list_proofs import list_root, prove_items, proven_items
+from noria.execution.hub_extract import HubExtract, list_root, prove_items, proven_items
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.primitives.types import NOR

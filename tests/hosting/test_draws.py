@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.hosting.client import draws
+from noria.hosting.client import local
 from noria.hosting.client.local import try_start
 from noria.hosting.client.packing import pack
 from tests.client.runtime import python_runtime
@@ -78,7 +78,7 @@ def create_app():
 async def test_each_drawn_value_is_named_and_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(draws, "NAMES_MAX", 100)
+    monkeypatch.setattr(local, "NAMES_MAX", 100)
     source = HEAD + "\n".join(f"{name} = {value}" for name, value in (DRAWN | QUIET).items())
     async with visiting(write(tmp_path, {"app.py": source}), tmp_path / "state", thorough=False) as visitor:
         before = visitor.app.position

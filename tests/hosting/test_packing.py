@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from noria.hosting.client.declared import declared
-from noria.hosting.client.older import mended
 from noria.hosting.client.packing import Packed, pack, read_variables
+from noria.hosting.client.requirements import mended
 from noria.hosting.version import CannotHost, InvalidVersion, Settings, Update, read_file
 from noria.primitives.keys import PrivateKey
 

@@ -5,8 +5,8 @@ import ast
 import pytest
 
 from noria import NativeExecutor
-from noria.jail.peaks import UsageRecorder
 from noria.jail.protocol.outputs import split_output
+from noria.jail.watch import UsageRecorder
 from noria.jail.worker import SHORT_BYTES, read_record
 from noria.market.call_usage import MARK, CallUsage, usage_in
 from noria.native.reports import without_reports

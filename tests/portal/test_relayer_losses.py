@@ -8,7 +8,7 @@ from noria.bindings.portal import calls
 from noria.bindings.portal.events import Written, decode_event, topic_of
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import PORTAL
-from noria.portal.relayer import advances
+from noria.portal.relayer import service
 from noria.portal.relayer.resending import can_resend
 from noria.primitives.addresses import checksum_address
 from noria.primitives.times import DAY_SECONDS
@@ -176,7 +176,7 @@ async def test_what_costs_the_relayer_nothing_is_tried_once_and_limits_no_reques
 async def test_without_the_fork_one_loss_stops_fees_for_a_day_and_more_stop_all(
     farm, child, heavy, monkeypatch
 ):
-    monkeypatch.setattr(advances, "REFUSALS_MAX", 2)
+    monkeypatch.setattr(service, "REFUSALS_MAX", 2)
     await farm.until((await child.ask(source=PAID, client=heavy)).id, "arrived")
     await farm.rounds()
     paid = await child.ask(source=PAID)
@@ -200,7 +200,7 @@ async def test_without_the_fork_one_loss_stops_fees_for_a_day_and_more_stop_all(
     ("farm", "relayed"), [(WITHOUT_REPAIRS, 2), (FORKS_AT_GENESIS, 5)], indirect=["farm"]
 )
 async def test_without_the_fork_a_burst_is_relayed_in_parts(farm, child, relayed, monkeypatch):
-    monkeypatch.setattr(advances, "OPEN_MAX", 2)
+    monkeypatch.setattr(service, "OPEN_MAX", 2)
     farm.is_silent = True
     burst = [await child.ask() for _ in range(5)]
     await farm.rounds()
@@ -224,7 +224,7 @@ async def test_the_fork_repays_an_earlier_loss_and_ends_the_limit(farm, child, h
 
 
 def test_ten_different_refusals_stop_all_relays():
-    book = advances.Advances()
+    book = service.Advances()
     for number in [*range(9), 0, 0]:
         book.refuse(number.to_bytes(32), number)
     assert book.rejection_reason(1, 7 + DAY_SECONDS)

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from noria.rpc import inline
-from noria.rpc.inline import InlineCalls
+from noria.rpc import context
+from noria.rpc.context import InlineCalls
 from noria.rpc.workers import Workers
 
 
@@ -30,7 +30,7 @@ CLOCK = Clock()
 
 @pytest.fixture
 async def calls(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InlineCalls]:
-    monkeypatch.setattr(inline, "time", CLOCK)
+    monkeypatch.setattr(context, "time", CLOCK)
     workers = Workers(1, 10)
     workers.start()
     yield InlineCalls(workers)
@@ -54,12 +54,12 @@ async def test_quick_kind_runs_on_the_loop_from_the_second_call_on(calls: Inline
 
 async def test_slow_kind_stays_in_threads(calls: InlineCalls) -> None:
     for _ in range(3):
-        assert await calls.run("a", spin, 2 * inline.QUICK_SECONDS) != HERE()
+        assert await calls.run("a", spin, 2 * context.QUICK_SECONDS) != HERE()
 
 
 async def test_kind_that_becomes_slow_goes_back_to_threads(calls: InlineCalls) -> None:
     await calls.run("a", spin, 0.0)
-    assert await calls.run("a", spin, 2 * inline.QUICK_SECONDS) == HERE()
+    assert await calls.run("a", spin, 2 * context.QUICK_SECONDS) == HERE()
     assert not calls.may_run("a")
     assert await calls.run("a", spin, 0.0) != HERE()
     assert calls.may_run("a")
@@ -68,9 +68,9 @@ async def test_kind_that_becomes_slow_goes_back_to_threads(calls: InlineCalls) -
 async def test_slow_call_disables_inlining_for_all(calls: InlineCalls) -> None:
     for kind in ("a", "b"):
         await calls.run(kind, spin, 0.0)
-    assert await calls.run("a", spin, 2 * inline.BLOCKING_SECONDS) == HERE()
+    assert await calls.run("a", spin, 2 * context.BLOCKING_SECONDS) == HERE()
     assert not calls.may_run("b")
-    assert calls._open_from >= CLOCK.seconds + inline.COOLDOWN_FACTOR * inline.BLOCKING_SECONDS
+    assert calls._open_from >= CLOCK.seconds + context.COOLDOWN_FACTOR * context.BLOCKING_SECONDS
     assert await calls.run("b", HERE) != HERE()
 
 
@@ -85,9 +85,9 @@ async def test_failing_call(calls: InlineCalls) -> None:
 
 
 async def test_number_of_kinds_is_bounded(calls: InlineCalls) -> None:
-    for kind in range(inline._KINDS_KEPT + 10):
+    for kind in range(context._KINDS_KEPT + 10):
         calls._quick[kind] = None
-        if len(calls._quick) == inline._KINDS_KEPT:
+        if len(calls._quick) == context._KINDS_KEPT:
             break
     await calls.run("one more", HERE)
     assert len(calls._quick) == 1
@@ -98,7 +98,7 @@ async def test_answer_is_immediate_only_for_a_quick_kind(calls: InlineCalls) -> 
     assert not isinstance(first, str)
     assert int(await first) != HERE()
     assert calls.answer("a", str, HERE) == str(HERE())
-    assert calls.answer("a", str, spin, 2 * inline.QUICK_SECONDS) == str(HERE())
+    assert calls.answer("a", str, spin, 2 * context.QUICK_SECONDS) == str(HERE())
     last = calls.answer("a", str, HERE)
     assert not isinstance(last, str)
     assert int(await last) != HERE()
@@ -112,9 +112,9 @@ async def test_a_preempted_call_does_not_pay_for_earlier_ones(
     monkeypatch.setattr(CLOCK, "monotonic", lambda: CLOCK.seconds + sum(pauses))
     await calls.run("a", HERE)
     for _ in range(earlier_calls):
-        calls.run_now("a", spin, inline.QUICK_SECONDS / 5)
-    calls.run_now("a", pauses.append, 2 * inline.BLOCKING_SECONDS)
+        calls.run_now("a", spin, context.QUICK_SECONDS / 5)
+    calls.run_now("a", pauses.append, 2 * context.BLOCKING_SECONDS)
     assert calls.may_run("a")
     calls.run_now("a", spin, 0.0)
-    calls.run_now("a", spin, 1.1 * inline.QUICK_SECONDS)
+    calls.run_now("a", spin, 1.1 * context.QUICK_SECONDS)
     assert not calls.may_run("a")

@@ -13,7 +13,7 @@ A verification passes through these files:
 lists the accepted images, and `patch_levels` judges the machine's status.
 
 `outdated` tells an operator what to update. For tests and local networks, `simulator` signs quotes and
-collateral with the keys of `simulated_authority`, and `simulated_reports` serves them to a worker.
+collateral with its own test keys, and `simulated_reports` serves them to a worker.
 
 Invariants:
 

@@ -10,7 +10,7 @@ Before a miner starts:
 
 - `image_build` builds an image with the tools of `image_tools`, and `image` loads it.
 - `machine_facts` reads what the machine supports, and `machine` chooses the image's size.
-- `machine_check` runs all checks of ``noria enclave check``, including a start by `machine_trial`.
+- `machine_check` runs all checks of ``noria enclave check``, including a trial start.
 
 In a running node:
 

@@ -8,14 +8,14 @@ from noria.account.providers import node_errors, node_socket
 from noria.account.providers.endpoint import Endpoint, RpcRefused
 from noria.account.providers.node_socket import NodeSocket
 from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
-from noria.rpc import node_clients
+from noria.rpc import server as rpc_server
 from tests.rpc.conftest import backend, chain, serve  # noqa: F401
 
 
 @pytest.fixture
 def public(serve, monkeypatch):  # noqa: F811
     """Start a public server to which this machine's programs are strangers."""
-    monkeypatch.setattr(node_clients, "is_local_client", lambda _: False)
+    monkeypatch.setattr(rpc_server, "is_local_client", lambda _: False)
     return lambda rate, burst: serve(is_public=True, client_calls_per_second=rate, client_burst=burst)
 
 

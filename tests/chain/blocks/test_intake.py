@@ -21,8 +21,8 @@ from noria.chain.blocks.import_queue import (
     Missing,
     ReceivedBlock,
 )
+from noria.chain.blocks.importer import check_body
 from noria.chain.blocks.intake import PROPOSALS_IMPORTED_MAX
-from noria.chain.blocks.payload_body import check_body
 from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.blocks import Block, decode_block, encode_block, signed
 from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent_block

@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.childchain.follower.escape import next_escape_call
+from noria.childchain.follower.calls import next_escape_call
 from noria.childchain.hub import calls
 from noria.primitives.hashes import keccak256
 from tests.childchain.follower.world import ALICE, CHILD, MALLORY, OPERATOR

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 from noria.account.providers.node_errors import LIMIT_EXCEEDED
 from noria.account.providers.rpc_access import CALLS_MAX, RpcAccess
 from noria.bindings.access import ChainAccessError
-from noria.childchain.node.forwarding import REQUEST_BYTES, REQUESTS_MAX, Forwarder
+from noria.childchain.node.upstream import REQUEST_BYTES, REQUESTS_MAX, Forwarder
 from noria.childchain.operator.pacing import Pacing
 from noria.rpc.dispatch import Dispatcher
 from noria.rpc.errors import RpcError

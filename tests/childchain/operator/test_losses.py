@@ -8,7 +8,7 @@ import pytest
 from eth_account import Account
 
 from noria.account.providers.rpc_access import RpcAccess
-from noria.childchain.operator import mempool, service
+from noria.childchain.operator import execution, service
 from noria.childchain.operator.loss_budget import BUDGET_GAS, REFILL_GAS_PER_SECOND, SPARE_GAS, LossBudget
 from noria.childchain.operator.policy import EMPTY_BLOCKS
 from noria.childchain.rules import MAX_TRANSACTION_BYTES, MAX_WORK
@@ -128,7 +128,7 @@ async def test_each_tip_counts_for_its_own_gas_and_the_relayers_tips_do_not(shop
 
 
 async def test_an_admitted_transaction_waits_visibly_blocks_nobody_and_is_not_overtaken(shop, monkeypatch):
-    monkeypatch.setattr(mempool, "ROUND_CANDIDATES", 1)
+    monkeypatch.setattr(execution, "ROUND_CANDIDATES", 1)
     await shop.deposit(CAROL)
     async with (
         shop.node() as node,

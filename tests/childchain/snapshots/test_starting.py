@@ -7,7 +7,7 @@ import pytest
 from noria._core import HistoryRemoved, StoreFull
 from noria.bindings.portal.calls import ask_call, deliver_call, expire_call, send_call
 from noria.bindings.portal.views import LetterState, read_status
-from noria.childchain.follower.escape import next_escape_call
+from noria.childchain.follower.calls import next_escape_call
 from noria.childchain.hub import calls
 from noria.childchain.hub.events import Proven
 from noria.childchain.hub.periods import answer_end

@@ -18,8 +18,8 @@ from noria.node.storage.stored_chain import StoredChain
 from noria.operate.miner.folder import NODE
 from noria.operate.network.group.folder import Member, save_member
 from noria.operate.network.publishing import signing
-from noria.operate.network.publishing.notice import NoticeTooShort, check_notice
-from noria.operate.network.publishing.seeds import complete_seeds
+from noria.operate.network.publishing.drafting import complete_seeds
+from noria.operate.network.publishing.signing import NoticeTooShort, check_notice
 from noria.primitives.errors import OperationError
 from noria.primitives.times import DAY_SECONDS
 from tests.cli.command import noria_here

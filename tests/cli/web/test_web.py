@@ -21,7 +21,7 @@ from noria.execution.dev.chain import DevChain
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import AssignmentView, JobView
 from noria.market.requester.unit_listing import UnitListing
-from noria.operate.web import images, upstream
+from noria.operate.web import jobs, upstream
 from noria.operate.web import server as web_server
 from noria.operate.web.forwarding import FORWARDED
 from noria.rpc import Backend, DevAccounts, RpcConfig, RpcServer
@@ -247,7 +247,7 @@ async def test_only_an_image_that_matches_its_receipt_is_sent(web, journal, tmp_
         (lambda: os.mkfifo(file), "not a regular file"),
         (lambda: file.write_text("<svg/>"), "not a PNG"),
         (lambda: file.write_bytes(PNG + b"!"), "has changed"),
-        (lambda: file.write_bytes(PNG + bytes(images.IMAGE_BYTES_MAX)), "8 MiB"),
+        (lambda: file.write_bytes(PNG + bytes(jobs.IMAGE_BYTES_MAX)), "8 MiB"),
     ):
         make()
         found = await web("jobs_output", job, "2-1-0")

@@ -15,7 +15,7 @@ from sklearn.svm import SVC
 
 from noria import LocalExecutor
 from noria.client.resume.identity.sandbox import SandboxIdentities
-from noria.functions.capture.science.estimators import constructor_call
+from noria.functions.capture.science.libraries import constructor_call
 from noria.joblib import ScoreLost
 
 pytestmark = [pytest.mark.science, pytest.mark.filterwarnings("ignore::noria.LibraryVersionDiffers")]

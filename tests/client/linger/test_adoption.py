@@ -16,7 +16,7 @@ from noria.account.wallet import Wallet
 from noria.bindings.market.values import JobState
 from noria.cli.job import logs
 from noria.client.job import guard
-from noria.client.linger import snapshot
+from noria.client.linger import lingering
 from noria.client.linger.waiting import wait_while_lingering
 from noria.market.messages import Welcome
 from noria.market.requester.journal import JournalError
@@ -98,11 +98,11 @@ async def test_only_a_live_intact_row_of_this_boot_is_adopted(world):
 
 
 async def test_a_job_that_has_changed_on_chain_is_not_adopted(world):
-    stored = msgspec.json.decode(world.journal.snapshot(1), type=snapshot.LingerState)
+    stored = msgspec.json.decode(world.journal.snapshot(1), type=lingering.LingerState)
 
     async def objection(banned=(), **changes):
         config = replace(world.kind.config, **changes)
-        return await snapshot.reason_not_to_adopt(stored, config, world.contract, banned)
+        return await lingering.reason_not_to_adopt(stored, config, world.contract, banned)
 
     assert await objection() == ""
     assert "banned" in await objection([world.miners[0].address])
@@ -160,11 +160,11 @@ async def test_only_a_clean_job_may_linger(running, monkeypatch):
     ]
 
     def check():
-        assert snapshot.reason_not_to_linger(job) == ""
+        assert lingering.reason_not_to_linger(job) == ""
         while changes:
             with monkeypatch.context() as patch:
                 patch.setattr(*(change := changes.pop()))
-                assert snapshot.reason_not_to_linger(job), change
+                assert lingering.reason_not_to_linger(job), change
         return False
 
     job.lifecycle.park(check)
@@ -201,12 +201,12 @@ async def test_a_payment_closes_the_job_only_if_it_must_and_reports_a_slow_refun
 
 
 async def test_a_convicted_or_ineligible_miner_prevents_adoption(world, monkeypatch):
-    stored = msgspec.json.decode(world.journal.snapshot(1), type=snapshot.LingerState)
+    stored = msgspec.json.decode(world.journal.snapshot(1), type=lingering.LingerState)
     config = replace(world.kind.config, plan=replace(world.kind.config.plan, named=()), cover=object())
     for conviction, price, is_refused in [(None, 1, False), (object(), 1, True), (None, None, True)]:
-        monkeypatch.setattr(snapshot, "read_conviction", AsyncMock(return_value=conviction))
-        monkeypatch.setattr(snapshot, "read_eligible_price", AsyncMock(return_value=price))
-        assert bool(await snapshot.reason_not_to_adopt(stored, config, world.contract, ())) == is_refused
+        monkeypatch.setattr(lingering, "read_conviction", AsyncMock(return_value=conviction))
+        monkeypatch.setattr(lingering, "read_eligible_price", AsyncMock(return_value=price))
+        assert bool(await lingering.reason_not_to_adopt(stored, config, world.contract, ())) == is_refused
 
 
 async def test_a_guard_that_wakes_during_a_claim_leaves_the_job_alone(world, monkeypatch):

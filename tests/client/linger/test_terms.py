@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import msgspec
 
-from noria.client.linger.snapshot import terms_of
+from noria.client.linger.lingering import terms_of
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import DrawTicket, JobPlan
 from noria.market.requester.lifecycle.parking import ParkedJob

@@ -14,8 +14,7 @@ import pytest
 import noria.joblib  # noqa: F401
 from noria import EnclaveRule, Executor, LocalExecutor, NativeExecutor
 from noria.account.wallet import Wallet
-from noria.client.logs.publisher import REPEATED
-from noria.client.logs.redirection import REDIRECTED
+from noria.client.logs.publisher import REDIRECTED, REPEATED
 from tests.client.network_world import world
 from tests.client.runtime import python_runtime
 from tests.market.requester.fakes import key_of

@@ -8,8 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria.client.logs.lines import MISSING
-from noria.client.logs.publisher import LogPublisher
-from noria.client.logs.redirection import REDIRECTED
+from noria.client.logs.publisher import REDIRECTED, LogPublisher
 from noria.client.logs.repeats import NATIVE_WARNING, SANDBOX_WARNING, WARNINGS_MAX, ShownWarnings
 from noria.client.remote import print_as_own
 from noria.jail.worker import clip

@@ -10,7 +10,7 @@ from noria.cluster.jobqueue.jobs import BatchJobTracker
 from noria.cluster.jobqueue.queue import BatchFailure, BatchSystemSilent, QueueEntry
 from noria.cluster.miner.snapshot import FleetStatus
 from noria.cluster.tickets import TicketStore
-from noria.operate.miner.jobqueue import trial_job
+from noria.operate.miner.jobqueue import batch_trial
 from tests.cluster.jobqueue.tables import profile
 from tests.cluster.jobqueue.trial_peer import PEER
 
@@ -61,13 +61,13 @@ class Scheduler:
 @pytest.fixture
 def trial_on(tmp_path, monkeypatch):
     def make(queue):
-        monkeypatch.setattr(trial_job, "time", SimpleNamespace(monotonic=lambda: queue.now))
-        monkeypatch.setattr(trial_job, "asyncio", queue)
+        monkeypatch.setattr(batch_trial, "time", SimpleNamespace(monotonic=lambda: queue.now))
+        monkeypatch.setattr(batch_trial, "asyncio", queue)
         tickets = TicketStore(tmp_path)
         tickets.publish([f"/ip4/127.0.0.1/tcp/1/p2p/{PEER}"])
         jobs = BatchJobTracker(profile(poll="5s"), tmp_path, tickets, queue, (), lambda: queue.now)
         fleet = SimpleNamespace(snapshot=lambda: FleetStatus((), None, (), ()))
-        return trial_job.TrialJob(jobs, queue, fleet, 900, lambda text: None)
+        return batch_trial.TrialJob(jobs, queue, fleet, 900, lambda text: None)
 
     return make
 

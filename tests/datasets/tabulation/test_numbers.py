@@ -11,8 +11,8 @@ from noria.datasets.listing import TableOffer
 from noria.datasets.samples.invention import invent_sample
 from noria.datasets.tabulation.columns import offered_columns
 from noria.datasets.tabulation.counting import exact_integers
-from noria.datasets.tabulation.end_values import EndValues
 from noria.datasets.tabulation.fitness import check_records
+from noria.datasets.tabulation.number_checks import EndValues
 from noria.datasets.tabulation.question import parse_question
 
 NUMBERS = [str(n) for n in range(10, 40)]

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.hosting.gateway import sites
-from noria.hosting.gateway.conditions import asked_range
 from noria.hosting.gateway.front import Front
 from noria.hosting.gateway.settings import GatewaySettings
+from noria.hosting.gateway.sites import asked_range
 from noria.hosting.hosts import Hosts
 from noria.hosting.messages import Chunks, GetChunks
 from tests.hosting.gateway.serving import ask, exchange, front

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.hosting import messages as wire
-from noria.hosting.host import content, patches
-from noria.hosting.host.patches import InvalidPatch, apply_patch, make_patch
+from noria.hosting.host import content
+from noria.hosting.host.content import InvalidPatch, apply_patch, make_patch
 from noria.hosting.host.store import AppStore
 from noria.hosting.services.attributes import PathAttributes, attribute_files
 from noria.hosting.state import state_of
@@ -60,14 +60,14 @@ def test_each_limit_of_a_patch_is_named():
         step(2**32 - 1, 0, 0): "beyond",
         step(0, 1, len(NOISE)): "beyond",
         step(0, 0, len(NOISE)) * 8_000: "more than 1,000,000 bytes",
-        step(0, 0, 0) * (patches.STEPS_MAX + 1): "too many steps",
+        step(0, 0, 0) * (content.STEPS_MAX + 1): "too many steps",
     }.items():
         with pytest.raises(InvalidPatch, match=problem):
             apply_patch(NOISE, patch, 1_000_000)
 
 
 def test_a_chunk_with_more_changes_than_steps_still_arrives(monkeypatch):
-    monkeypatch.setattr(patches, "STEPS_MAX", 3)
+    monkeypatch.setattr(content, "STEPS_MAX", 3)
     chunk = edited(NOISE, [(at, 1, b"new") for at in range(0, 20_000, 2_000)])
     assert apply_patch(NOISE, make_patch(NOISE, chunk), len(chunk)) == chunk
 

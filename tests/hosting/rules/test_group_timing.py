@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from noria.hosting.heads import Certificate, Head
 from noria.hosting.host.events import Note, Timing
-from noria.hosting.host.watch import CLOCK_RATE_MIN, Watch
+from noria.hosting.host.standing import CLOCK_RATE_MIN, Watch
 from noria.hosting.messages import decode, encode
 from tests.hosting.rules.world import BLOCK_SECONDS, A, B, C, World
 

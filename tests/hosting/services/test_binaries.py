@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.hosting.services.binaries import LINUX, Binary, BuildRequirements, build_of
-from noria.hosting.services.host import compatibility
+from noria.hosting.services.host import server
 from noria.jail.mounts.view import View
 from tests.hosting.services.builds import MACH_O, OTHER, OWN, elf
 
@@ -21,7 +21,7 @@ PROGRAM = Path("/usr/bin/env")
 
 
 def refusal(*builds, is_add_on=False):
-    return compatibility.refuse_binaries(View((), (), ()), [Binary("server", builds, is_add_on)])
+    return server.refuse_binaries(View((), (), ()), [Binary("server", builds, is_add_on)])
 
 
 @pytest.mark.skipif(not shutil.which("readelf"), reason="readelf is missing")
@@ -81,7 +81,7 @@ def test_a_host_refuses_what_it_cannot_run_unless_another_build_fits(build, word
 def test_an_add_on_must_fit_the_hosts_node():
     if View((), (), ()).find_command("node") is None:
         pytest.skip("a jail finds no Node")
-    _, abi = compatibility._node_version(View((), (), ()))
+    _, abi = server._node_version(View((), (), ()))
     assert refusal(BuildRequirements(LINUX, OWN, node_abi=abi), is_add_on=True) == ""
     assert re.search(
         "another major version.*npm ci", refusal(BuildRequirements(LINUX, OWN, node_abi=1), is_add_on=True)

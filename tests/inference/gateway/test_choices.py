@@ -5,7 +5,7 @@ import pytest
 
 from noria.client.receipt_files import verify_receipt_file
 from noria.inference.engine.formats import decode_input
-from noria.inference.gateway import conversations, gateway
+from noria.inference.gateway import gateway
 from noria.inference.gateway.settings import CheckerKind, CheckMode
 from tests.inference.gateway.miners import broken, hanging
 from tests.inference.gateway.serving import MESSAGES, TOKENS, answer_of, read
@@ -86,8 +86,8 @@ async def test_a_conversation_stays_with_its_miner(serve, honest):
 
 
 def test_the_longest_recent_beginning_draws_a_few_prompts(monkeypatch):
-    monkeypatch.setattr(conversations, "CONVERSATIONS_MAX", 3)
-    known = conversations.Conversations()
+    monkeypatch.setattr(gateway, "CONVERSATIONS_MAX", 3)
+    known = gateway.Conversations()
     for length in (10, 30, 20, 40):
         known.remember(range(length), length)
     assert [known.take(range(40)) for _ in range(9)] == [*[30] * 4, *[20] * 4, None]

@@ -6,7 +6,7 @@ import pytest
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.formats import RECORD
 from noria.inference.engine.language_model import LanguageModel
-from noria.inference.gateway.refusals import refusal
+from noria.inference.gateway.gateway import refusal
 from noria.inference.structured.errors import InvalidAnswer
 from noria.primitives.amounts import exact_amount
 from tests.inference.gateway.serving import read

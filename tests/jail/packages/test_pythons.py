@@ -17,8 +17,8 @@ from noria.jail.packages import Packages
 from noria.jail.python_versions import OWN_VERSION, SUPPORTED, how_to_add
 from noria.jail.trial import trial_call
 from noria.native.matchmaking.search import NOT_NATIVE, NoNativeOffer
-from noria.operate.miner import python_fetch
-from noria.operate.miner.python_fetch import PythonFetcher, PythonNotFetched, links_folder
+from noria.operate.miner import pythons
+from noria.operate.miner.pythons import PythonFetcher, PythonNotFetched, links_folder
 from noria.operate.network.group.python_fit import PythonFit, count_fitting
 from noria.primitives.errors import BadArgument
 from tests.native.jails import Bench, require_jail
@@ -55,9 +55,9 @@ def tools(tmp_path, monkeypatch) -> Path:
         (folder / Path(program).name).symlink_to(program)
     monkeypatch.setenv("PATH", str(folder))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "local" / "share"))
-    for name in (*python_fetch.TOOLS.values(), "UV_PYTHON_INSTALL_DIR"):
+    for name in (*pythons.TOOLS.values(), "UV_PYTHON_INSTALL_DIR"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(python_fetch, "NEEDED_BYTES", 0)
+    monkeypatch.setattr(pythons, "NEEDED_BYTES", 0)
     return folder
 
 
@@ -134,8 +134,8 @@ def test_a_tool_that_hangs_or_is_interrupted_leaves_nothing(tools, monkeypatch, 
 
     script(tools / "conda", f"{CONDA}exec /bin/sleep 600")
     with monkeypatch.context() as patch:
-        patch.setattr(python_fetch, "PROGRESS_SECONDS", 0.1)
-        patch.setattr(python_fetch, "SECONDS_MAX", seconds)
+        patch.setattr(pythons, "PROGRESS_SECONDS", 0.1)
+        patch.setattr(pythons, "SECONDS_MAX", seconds)
         with pytest.raises(error):
             PythonFetcher(interrupt).fetch("3.30")
     assert not links_folder().with_name("3.30").exists()
@@ -148,7 +148,7 @@ def test_a_tool_that_hangs_or_is_interrupted_leaves_nothing(tools, monkeypatch, 
 
 def test_a_full_disk_gets_no_python(tools, monkeypatch):
     script(tools / "conda", CONDA)
-    monkeypatch.setattr(python_fetch, "NEEDED_BYTES", 1 << 62)
+    monkeypatch.setattr(pythons, "NEEDED_BYTES", 1 << 62)
     with pytest.raises(PythonNotFetched, match="free the disk"):
         PythonFetcher(print).fetch("3.30")
 

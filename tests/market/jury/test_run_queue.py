@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from noria.market.jury.run_queue import RunQueue
+from noria.market.jury.duty import RunQueue
 from noria.primitives.concurrency.background import loop_time
 from tests.virtual_time import run_virtually
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from noria.native.job.streaks import CallTally, StreakTable, streak_chance
+from noria.native.job.failures import CallTally, StreakTable, streak_chance
 
 MACHINES = [bytes([number]) * 20 for number in range(4)]
 

@@ -11,7 +11,7 @@ import pytest
 from noria.market.requester.assignment.connection import MinerContact, NotReachable, dial_miner
 from noria.network.peers import PeerEvent, PeerEventKind, PeerInfo
 from noria.node.discovery.eviction import GRACE_SECONDS, Evictor
-from noria.node.discovery.isolation import explain_isolation
+from noria.node.discovery.service import explain_isolation
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.concurrency.subscriptions import Topic
 from tests.network.crowd import PeerCrowd

@@ -19,8 +19,8 @@ from noria.network.discovery.peer_lists import SocketAddress
 from noria.network.errors import Refusal, RequestRefused
 from noria.network.transport import Request, Transport
 from noria.node.discovery import reachability
-from noria.node.discovery.isolation import explain_isolation
 from noria.node.discovery.reachability import Reachability
+from noria.node.discovery.service import explain_isolation
 from noria.node.errors import Unreachable
 from tests.network.settings import config, connected
 from tests.node.discovery.ports import closed_port, port_of

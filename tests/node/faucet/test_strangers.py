@@ -36,7 +36,7 @@ from noria.primitives.amounts import parse_amount
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
-from noria.rpc import node_clients
+from noria.rpc import server
 from tests.node.faucet.conftest import BOND_WEI, RECEIVER
 
 CONTACT = "mailto:founders@example.org"
@@ -107,7 +107,7 @@ async def test_a_wallet_passes_over_the_faucets_that_certainly_pay_nothing(found
 
 async def test_a_server_that_puts_every_call_off_has_certainly_paid_nothing(founder, monkeypatch):
     monkeypatch.setattr(node_errors, "BUSY_SECONDS", 0.01)
-    monkeypatch.setattr(node_clients, "is_local_client", lambda _: False)
+    monkeypatch.setattr(server, "is_local_client", lambda _: False)
     # The allowance only covers the two calls with which a client connects.
     async with AsyncExitStack() as stack:
         await founder.serve(stack, client_calls_per_second=1e-6, client_burst=2)

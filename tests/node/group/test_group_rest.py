@@ -10,7 +10,7 @@ import pytest
 from noria.bindings.market.calls import update_call
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import TransactionReverted
-from noria.chain.group import idle_pace, last_use, resting_pace
+from noria.chain.group import idle_pace, last_use
 from noria.chain.pruning import Retention
 from noria.execution.accounts import dev_accounts
 from noria.execution.consensus_state import CHILDREN_MAX, ConsensusState
@@ -46,7 +46,7 @@ async def blocks_in_an_epoch(group):
 
 
 def test_the_turns_of_an_epoch_keep_the_head_young():
-    turns = {slot: resting_pace.latest_turn(PARAMETERS, slot) for slot in range(64)}
+    turns = {slot: idle_pace.latest_turn(PARAMETERS, slot) for slot in range(64)}
     assert set(turns.values()) == {0, 10, 20, 32, 42, 52}
     assert all(0 <= slot - turn < HALTED_SLOTS for slot, turn in turns.items())
 

@@ -15,7 +15,7 @@ from noria.chain import operation_pool, recovery, slasher, vote_pool
 from noria.chain.blocks import batch_verification, import_queue, intake, tree
 from noria.chain.certificates import checker as certificate_checker
 from noria.chain.certificates import work_archive
-from noria.childchain.node import forwarding, upstream
+from noria.childchain.node import upstream
 from noria.consensus.certificates import alarms
 from noria.consensus.certificates.certificate import CHUNKS_MAX
 from noria.consensus.votes.vote_leader import FREEZE_SLOTS
@@ -35,7 +35,7 @@ from noria.network import blobs
 from noria.network.config import TransportLimits
 from noria.network.discovery import outbound, peer_exchange
 from noria.node import fork_watch, gossip
-from noria.node.sync import block_lookup, input_transfer, peer_heads, ranges
+from noria.node.sync import input_transfer, peer_heads, ranges, service
 from noria.node.sync import service as sync
 from noria.oracle.hub.views import REQUESTS_SEARCHED
 from noria.oracle.panel import inbox, links, posting, rounds, witness
@@ -85,10 +85,10 @@ IN_TREE: Final[Bound] = lambda owner, target: len(target.chain.tree)  # noqa: E7
 BOUNDS: Final[Mapping[str, Bound]] = {
     # Incoming and known blocks.
     "BlockIntake._pending": lambda owner, target: (
-        import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + block_lookup.MISSING_MAX
+        import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + service.MISSING_MAX
     ),
     "ConsensusChain._tasks": lambda owner, target: (
-        2 * import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + block_lookup.MISSING_MAX + 8
+        2 * import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + service.MISSING_MAX + 8
     ),
     "BlockIntake.arriving": lambda owner, target: blocks_since_final(target),
     "BlockIntake._invalid": of(intake, "INVALID_MAX"),
@@ -177,14 +177,9 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "PeerClocks._clocks": connections_and(1),
     "InputTransfer._senders": of(input_transfer, "SENDERS_MAX", more=LIMITS.connections),
     "InputTransfer._unfinished": at_most(CHUNKS_MAX),
-    "BlockLookup._missing": of(block_lookup, "MISSING_MAX"),
+    "BlockLookup._missing": of(service, "MISSING_MAX"),
     "Sync._tasks": lambda owner, target: (
-        3
-        + ranges.CHUNKS_AHEAD
-        + 1
-        + block_lookup.MISSING_MAX
-        + import_queue.BLOCKS_MAX
-        + LIMITS.own_requests_open
+        3 + ranges.CHUNKS_AHEAD + 1 + service.MISSING_MAX + import_queue.BLOCKS_MAX + LIMITS.own_requests_open
     ),
     "LineBudget._kinds": of(line_budget, "KINDS_MAX"),
     # Peers and blobs.
@@ -304,7 +299,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "Witness._sources": of(witness, "SOURCES_MAX"),
     "Witness._reasons": of(witness, "REASONS_MAX"),
     "ChildNode._alarm_times": at_most(3),
-    "Forwarder._workers": of(forwarding, "REQUESTS_MAX"),
+    "Forwarder._workers": of(upstream, "REQUESTS_MAX"),
     "Upstream._forwarded": of(upstream, "FORWARDED_MAX"),
 }
 
@@ -421,7 +416,7 @@ SMALL: Final[Mapping[tuple[Any, str], int]] = {
     (admission, "_CACHE_MAX"): 2,
     (gossip, "RECEIVED_MAX"): 3,
     (gossip, "SENDING_MAX"): 16,
-    (block_lookup, "MISSING_MAX"): 3,
+    (service, "MISSING_MAX"): 3,
     (peer_exchange, "TRACKED_MAX"): 8,
     (peer_exchange, "DIALS_WAITING"): 4,
     (blobs, "FILES_OPEN"): 1,

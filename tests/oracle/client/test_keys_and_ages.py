@@ -18,8 +18,7 @@ from noria.oracle.fetching.page import Page
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.sources.document import build_source
 from noria.oracle.sources.file import read_source
-from noria.oracle.sources.secrets import exposed_secrets
-from noria.oracle.sources.trial import SourceFailed
+from noria.oracle.sources.trial import SourceFailed, exposed_secrets
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.errors import OperationError
 from noria.primitives.types import ZERO_HASH

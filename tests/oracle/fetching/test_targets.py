@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from noria.oracle.fetching import addresses, fetcher, resolver
+from noria.oracle.fetching import fetcher
 from noria.oracle.fetching.page import FetchError, Priority
 from noria.oracle.fetching.settings import FetchSettings, InvalidFetchSetting
 from noria.oracle.fetching.target import Target, check_headers, encode_request, parse_url
@@ -136,7 +136,7 @@ async def test_a_translated_address_is_judged_like_its_original_and_a_neighbour_
     both = [f"64:ff9b::{PUBLIC}", PUBLIC]
     with broken("connection"):
         await Offline(both).fetch(PRICE)
-    monkeypatch.setattr(addresses, "interface_subnets", lambda: [ip_network("11.22.33.0/24")])
+    monkeypatch.setattr(fetcher, "interface_subnets", lambda: [ip_network("11.22.33.0/24")])
     for address in both:
         with broken("address", "--oracle-host"):
             await Offline([address]).fetch(PRICE)
@@ -145,9 +145,9 @@ async def test_a_translated_address_is_judged_like_its_original_and_a_neighbour_
 
 
 async def test_stalled_lookups_of_requests_leave_threads_for_feeds(monkeypatch):
-    monkeypatch.setitem(resolver.LOOKUPS_MAX, Priority.REQUEST, 1)
+    monkeypatch.setitem(fetcher.LOOKUPS_MAX, Priority.REQUEST, 1)
     release = threading.Event()
-    names = resolver.Resolver(lambda name: [PUBLIC] * (name == "fast.test" or release.wait(120)))
+    names = fetcher.Resolver(lambda name: [PUBLIC] * (name == "fast.test" or release.wait(120)))
     first, second = (asyncio.create_task(names.resolve("slow.test", Priority.REQUEST)) for _ in range(2))
     await asyncio.sleep(0)
     first.cancel()

@@ -10,7 +10,7 @@ from noria.execution.system_contracts import ORACLE_HUB
 from noria.network.errors import Refusal
 from noria.oracle.hub import calls
 from noria.oracle.observation import Observation, build_report
-from noria.oracle.panel import choice, rounds
+from noria.oracle.panel import rounds
 from noria.oracle.panel.links import Links, NoAnswer
 from noria.oracle.panel.messages import GetStatement, Statement, Submit, decode_request
 from noria.oracle.panel.posting import Poster
@@ -44,12 +44,12 @@ class Cartel:
 
     def collect(self, *, first):
         """Come before or after all honest collectors in every round."""
-        usual = choice.collectors
+        usual = rounds.collectors
 
         def order(signers, key):
             return sorted(usual(signers, key), key=lambda signer: (signer in self.signers) != first)
 
-        for module in (choice, rounds, network):
+        for module in (rounds, rounds, network):
             self._patch(module, "collectors", order)
 
     async def irregular_blocks(self, until):

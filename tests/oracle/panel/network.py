@@ -14,11 +14,11 @@ from noria.execution.system_contracts import ORACLE_HUB, REPORTER_REGISTRY
 from noria.oracle.fetching.page import FetchError, Page
 from noria.oracle.hub import calls, views
 from noria.oracle.observer import observe
-from noria.oracle.panel.choice import collectors
 from noria.oracle.panel.guard import SigningGuard
 from noria.oracle.panel.protocol import oracle_protocol
 from noria.oracle.panel.records import RecordStore
 from noria.oracle.panel.reporter import Reporter
+from noria.oracle.panel.rounds import collectors
 from noria.oracle.panel.signer import enlistment, signer_keys
 from noria.oracle.panel.view import PanelView
 from noria.oracle.sources.document import build_source

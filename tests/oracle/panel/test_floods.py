@@ -14,7 +14,7 @@ from noria.bindings.transactions import sign_transaction
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle import observer, observer_sandbox
 from noria.oracle.computations import reporting
-from noria.oracle.fetching import addresses, fetcher, resolver
+from noria.oracle.fetching import fetcher
 from noria.oracle.fetching.connections import Connection, Response
 from noria.oracle.fetching.page import FetchError, Page, Priority
 from noria.oracle.hub import calls, views
@@ -63,9 +63,9 @@ class Web:
             await asyncio.sleep(60 if connection.target.host.startswith("body") else 0.01)
             return Response(429 if b"/refused" in request else 200, 0, 0, 0, bytes(32), b"{}", False)
 
-        monkeypatch.setattr(resolver, "threading", SimpleNamespace(Thread=thread))
+        monkeypatch.setattr(fetcher, "threading", SimpleNamespace(Thread=thread))
         monkeypatch.setattr(fetcher, "interface_addresses", tuple)
-        monkeypatch.setattr(addresses, "interface_subnets", tuple)
+        monkeypatch.setattr(fetcher, "interface_subnets", tuple)
         monkeypatch.setattr(Connection, "exchange", exchange)
         self._fetcher = fetcher.Fetcher(lookup=self._lookup, connect=self._connect, **options)
 

@@ -16,7 +16,6 @@ from noria.oracle.observation import (
     text_value,
     within_spread,
 )
-from noria.oracle.panel.choice import collectors, fair_report
 from noria.oracle.panel.inbox import STATEMENTS_MAX, Inbox
 from noria.oracle.panel.messages import (
     TIME_MAX,
@@ -29,6 +28,7 @@ from noria.oracle.panel.messages import (
     encode_request,
 )
 from noria.oracle.panel.protocol import RESPONSE_BYTES_MAX
+from noria.oracle.panel.rounds import collectors, fair_report
 from noria.oracle.record import RECORD_BYTES_MAX
 from noria.primitives.keys import PrivateKey
 from tests.cases import CASES

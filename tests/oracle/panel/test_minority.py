@@ -10,10 +10,10 @@ from noria.oracle.hub import calls, views
 from noria.oracle.hub.events import Answered, Reported
 from noria.oracle.observation import quorum
 from noria.oracle.panel import rounds
-from noria.oracle.panel.choice import fair_report
 from noria.oracle.panel.links import Links, NoAnswer
 from noria.oracle.panel.messages import GetRecord, encode_request
 from noria.oracle.panel.posting import Poster
+from noria.oracle.panel.rounds import fair_report
 from noria.oracle.panel.view import PanelView
 from noria.oracle.terms import PRIVATE_SECONDS, FeedDefinition, FeedTerms
 from noria.primitives.types import NOR

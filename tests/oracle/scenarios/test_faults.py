@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from noria.oracle.hub import views
-from noria.oracle.panel.choice import collectors
+from noria.oracle.panel.rounds import collectors
 from noria.primitives.hexes import format_data
 from tests.childchain.scenarios.main_chain import ask
 from tests.oracle.scenarios.language import (

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 
 from noria.oracle.sources.checks import find_mistakes
-from noria.oracle.sources.secrets import exposed_secrets
+from noria.oracle.sources.trial import exposed_secrets
 from tests.oracle.sources.making import NOW, json_values, observed, with_paths
 
 

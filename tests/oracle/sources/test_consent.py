@@ -13,8 +13,7 @@ from noria.cli.oracle.loading import load_source
 from noria.oracle.client.source import InvalidSource, SourceWarning
 from noria.oracle.sources.checks import averaged
 from noria.oracle.sources.clock import frozen_clock
-from noria.oracle.sources.outside_calls import outside_calls
-from noria.oracle.sources.secrets import exposed_secrets
+from noria.oracle.sources.trial import exposed_secrets, outside_calls
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
 from tests.client.runtime import python_runtime
 from tests.oracle.https import HttpsServer

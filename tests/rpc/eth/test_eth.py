@@ -11,7 +11,7 @@ from noria._core import Transaction, decode_transaction, keccak256
 from noria.execution.accounts import DevAccount
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.chain_spec import DEV_BASE_FEE, DEV_CHAIN_ID
-from noria.rpc.inline import InlineCalls
+from noria.rpc.context import InlineCalls
 from tests.rpc import evm
 from tests.rpc.conftest import Rpc, hexed
 

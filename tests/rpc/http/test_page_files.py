@@ -3,8 +3,8 @@
 import pytest
 from websockets.asyncio.client import connect
 
+from noria.rpc.http.app import FOLDER
 from noria.rpc.http.origins import is_local_client, is_own_origin
-from noria.rpc.http.page_files import FOLDER
 from tests.rpc.conftest import Ws
 
 HTML = {"accept": "text/html,*/*"}

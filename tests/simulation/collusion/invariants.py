@@ -9,8 +9,8 @@ from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.errors import BudgetSpent, JobStalled, NoAgreement, NoMachine, UnitRefused
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.scheduling import scheduler
-from noria.market.requester.scheduling.bench import MinerSuspensions
 from noria.market.requester.scheduling.lot import SeatLot
+from noria.market.requester.scheduling.unit_table import MinerSuspensions
 from noria.market.requester.verification.audits import Audits
 from noria.market.requester.verification.evidence import LOCAL
 from noria.market.requester.verification.verified_result import VerifiedResult

@@ -6,7 +6,7 @@ from noria.bindings.court import views
 from noria.client.disputes import reading
 from noria.execution.spec.forks import DEFENCES, FORKS, HANDOVER
 from noria.execution.system_contracts import COURT, MINER_REGISTRY
-from noria.market.jury import duty, run_queue
+from noria.market.jury import duty
 from tests.simulation.court.parties import OUTSIDER, Parties
 
 
@@ -22,7 +22,7 @@ def the_registry_lacks_the_fork() -> None:
 def the_court_and_its_jurors_are_old() -> None:
     """As in release 0.4.0, each run goes on to its end, and no deadline moves."""
     the_court_lacks_the_fork()
-    run_queue.FIRST_SLICE_SECONDS = 10**6
+    duty.FIRST_SLICE_SECONDS = 10**6
 
 
 def the_client_forgets_its_own_case() -> None:

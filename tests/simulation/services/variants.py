@@ -22,9 +22,8 @@ from noria.hosting.services.client.stopping import StopSession
 from noria.hosting.services.host import copies, proxy
 from noria.hosting.services.host.allowance import DailyAllowance
 from noria.hosting.services.host.commands import ExecCommands
-from noria.hosting.services.host.copies import DataCopier
+from noria.hosting.services.host.copies import DataCopier, OwnerStopTracker
 from noria.hosting.services.host.fence import ConnectionFence
-from noria.hosting.services.host.halt import OwnerStopTracker
 from noria.hosting.services.host.supervisor import Supervisor
 from noria.hosting.services.host.working import WorkingData
 from noria.primitives.errors import OperationError

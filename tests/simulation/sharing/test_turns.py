@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from noria.market.messages import Shape
-from noria.market.miner.scheduling.calls import CallQueue
-from noria.market.miner.scheduling.holds import HOLD_SECONDS, PAUSE_SECONDS
+from noria.market.miner.scheduling.calls import HOLD_SECONDS, PAUSE_SECONDS, CallQueue
 from noria.market.miner.scheduling.turns import HEAD_START_SECONDS
 from tests.native.fake_miners import GIB, now
 from tests.native.virtual_jobs import virtual

@@ -1,10 +1,10 @@
-"""Lets a group's proposer skip most empty blocks while finality stalls (protocol 4.7).
+"""Lets a group's proposer skip most empty blocks, while finality stalls or the group rests (protocol 4.7).
 
 Nothing is pruned in a stall, and even an empty block adds over 10 kB of state. The pause between blocks
 therefore grows with the time since the last *activity*: a justification, a use (``last_use.py``), a
 miner's return or an owner's declaration. A waiting transaction ends the pause at once.
 
-With finality, `noria.chain.group.resting_pace` applies instead.
+With finality, `RestingPace` applies instead.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from noria.chain.blocks.tree import KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.group.consent import LostMiners, read_lost
 from noria.chain.group.last_use import last_use
-from noria.chain.group.resting_pace import RestingPace
 from noria.chain.vote_pool import VotePool
+from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import IDLE_PAUSE_SLOTS, epoch_of, first_slot
 from noria.consensus.votes.messages import SignedVote
 from noria.primitives.types import Address, Hash32
@@ -114,3 +114,50 @@ class IdlePace:
             return 2 * parameters.epoch_slots - passed
         # The miners renew their activity after half of LEAK, and a pause of LEAK would count as a gap.
         return min(IDLE_PAUSE_SLOTS, first_slot(parameters, parameters.leak_epochs) // 4)
+
+
+# Lets a group with finality make only three blocks in an epoch while nobody uses it (protocol 4.7).
+#
+# Even an empty block makes each node write over 100 kB to its disk. The three blocks have fixed places, so
+# that the second one follows the votes, and finality comes as early as at the full pace. The head stays
+# younger than the half epoch after which commands and nodes begin to suspect a halt.
+
+
+def latest_turn(parameters: ChainParameters, slot: int) -> int:
+    """Return the latest slot, up to this one, from which a resting group wants a block.
+
+    In an epoch of 32 slots, these are 0, 10 and 20. Miners vote in slot 8, and the registry closes in 24.
+    """
+    first = first_slot(parameters, epoch_of(parameters, slot))
+    stride = -(-5 * parameters.epoch_slots // 16)
+    return first + stride * min((slot - first) // stride, 2)
+
+
+class RestingPace:
+    """Decides whether a group's miner skips a slot in which no transaction waits.
+
+    It belongs to the chain's event loop.
+    """
+
+    def __init__(self, chain: ConsensusChain) -> None:
+        self._chain = chain
+        self._active_slot = 0
+        self._reviewed: Hash32 | None = None
+        self._rests = False
+
+    async def skips(self, slot: int) -> bool:
+        """Return whether the group rests, and already has the block of its latest turn."""
+        chain = self._chain
+        parameters = chain.rules.parameters
+        head = chain.head
+        # Any delay of finality counts as use, so a minority's longer branch soon meets the full pace.
+        if head.node.finalised.epoch < epoch_of(parameters, slot) - 2:
+            self._active_slot = slot
+            self._rests = False
+        elif head.root != self._reviewed:
+            # A clock that was ahead must not keep the group awake once it has been corrected.
+            use = await chain.importer.thread(last_use, chain, head, min(self._active_slot, slot))
+            self._active_slot = use.slot
+            self._rests = not (use.is_recent or use.is_followed)
+            self._reviewed = head.root
+        return self._rests and head.node.slot >= latest_turn(parameters, slot)

@@ -10,16 +10,17 @@ from noria.bindings.access import InsufficientFunds
 from noria.bindings.sending import TransactionSender
 from noria.bindings.transactions import GAS_CAP, with_margin
 from noria.childchain.follower.duties import Action, Duty
-from noria.childchain.follower.escape import next_escape_call
 from noria.childchain.hub import calls
+from noria.childchain.hub.calls import escape_call
 from noria.childchain.hub.prices import challenge_deposit
 from noria.childchain.hub.views import read_owed
 from noria.childchain.messages import Batch
 from noria.childchain.replica.chain import Replica
+from noria.childchain.replica.checks import read_gateway
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
-from noria.primitives.types import Wei
+from noria.primitives.types import ZERO_ADDRESS, Wei
 
 SEND_SECONDS: Final = 1_800.0
 """Time limit for a call's block. It is long, because an abandoned call is due again and would be paid for
@@ -157,3 +158,36 @@ class HubCaller:
 
     async def _send(self, data: bytes, *, value: int = 0, gas: int | None = None) -> None:
         await self._sender.send_call(CHAIN_HUB, data, value, gas=gas, timeout_seconds=SEND_SECONDS)
+
+
+# Builds the block with which the main chain itself processes the inbox of a child without an operator.
+
+
+ANCHOR_AGE_MAX: Final = 4_096
+"""In blocks: half of the history in which the hub looks the anchor up (EIP-2935)."""
+
+
+async def next_escape_call(replica: Replica) -> bytes:
+    """Return the calldata that adds the first waiting entries to the replica's safe block."""
+    engine = replica.engine
+    history = replica.history
+    parent = replica.safe
+    head = history.head
+    last = history.last_batch
+    entries = history.next_entries(read_gateway(engine, parent.hash).inbox)
+    # A final anchor survives reorganisations. The head's own hash is not in the hub's reach yet.
+    number = max(
+        min(history.final_number, head.number - 1), head.number - ANCHOR_AGE_MAX, last.anchor if last else 0
+    )
+    anchor = await replica.anchor(number)
+
+    def prove() -> bytes:
+        time = max(head.timestamp, parent.timestamp)
+        block = engine.build_child(
+            parent.hash, anchor, entries, [], timestamp=time, fee_recipient=ZERO_ADDRESS
+        )
+        if engine.header(block.header.hash) is None:
+            engine.commit(block.executed, make_head=False)
+        return engine.child_proof(block.header.hash)
+
+    return escape_call(replica.child, number, await replica.in_thread(prove))

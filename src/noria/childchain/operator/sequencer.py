@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import json
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import structlog
 
-from noria._core import Header, NoriaError, StoreError
+from noria._core import Engine, Header, NoriaError, StoreError
 from noria.childchain.hub.periods import force_end
 from noria.childchain.hub.prices import WORK_PER_BLOCK
 from noria.childchain.operator.anchors import ANCHOR_DEPTH_MAX, Anchor, ParentClock, anchor_number
@@ -25,7 +26,6 @@ from noria.childchain.operator.backlog import (
 from noria.childchain.operator.building import Branch
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.operator.loss_budget import FRAME_GAS, SPARE_GAS, posting_gas
-from noria.childchain.operator.outcomes import changed_outcomes
 from noria.childchain.operator.pacing import Pacing
 from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.saved_mempool import MempoolFileError, SavedMempool
@@ -462,3 +462,17 @@ class Sequencer:
         self.backlog = blocks
         self._backlog_work = sum(block.counted_work(self._replica.limits) for block in blocks)
         self.backlog_bytes = sum(len(block.posted) for block in blocks)
+
+
+def changed_outcomes(engine: Engine, old_blocks: Iterable[bytes], new_blocks: Iterable[bytes]) -> list[str]:
+    """Return the hashes of the transactions that are in both runs of blocks, with another status or logs."""
+    before = dict(_outcomes(engine, old_blocks))
+    return [name for name, outcome in _outcomes(engine, new_blocks) if before.get(name, outcome) != outcome]
+
+
+def _outcomes(engine: Engine, blocks: Iterable[bytes]) -> Iterator[tuple[str, bytes]]:
+    """Yield each transaction's hash and a digest of its outcome, because the logs can be large."""
+    for block_hash in blocks:
+        for receipt in json.loads(engine.block_receipts_json(block_hash) or b"[]"):
+            logs = [(log["address"], log["topics"], log["data"]) for log in receipt["logs"]]
+            yield receipt["transactionHash"], keccak256(json.dumps([receipt["status"], logs]).encode())

@@ -7,9 +7,9 @@ The court's *cover* limits that refund. An *assignment* is one miner's part of a
 evidence against one assignment together with what the chain says about it.
 
 `reading.py` derives each `Dispute` (`values.py`) from the journal and the chain, and `coverage.py` says if
-the court cannot judge it. `steps.py` chooses the next transaction or wait. `driver.py` repeats reading and
-acting until no step is left. `report.py` puts a dispute into words, `after_job.py` starts all this when an
-executor shuts down, and `cases.py` reads any case for display.
+the court cannot judge it. `driver.py` chooses the next transaction or wait, and repeats reading and acting
+until no step is left. `report.py` puts a dispute into words, `after_job.py` starts all this when an executor
+shuts down, and `cases.py` reads any case for display.
 
 Invariants:
 

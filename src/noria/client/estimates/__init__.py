@@ -9,9 +9,9 @@ own interpreter.
 `local.py` summarises the sample's fuel and time. `network.py` adds a job's price and replicas. `quotes.py`
 reads the miners' prices for the commands that show them.
 
-With ``compare=True``, `comparison.py` repeats the calls natively. `value_difference.py` and
-`array_difference.py` find the first place where two results differ. A `Mismatch` (`mismatch.py`) names that
-place and its likely cause, such as rounding or an overflow of the sandbox's 32-bit integers.
+With ``compare=True``, `comparison.py` repeats the calls natively. `value_difference.py` finds the first place
+where two results differ. A `Mismatch` (`mismatch.py`) names that place and its likely cause, such as rounding
+or an overflow of the sandbox's 32-bit integers.
 
 The native calls run in a child process, so they can neither change nor hang the user's. On Linux that is a
 fork, and elsewhere a new interpreter (`fresh_interpreter.py`). The child also compares the results, and sends

@@ -5,8 +5,9 @@ scripts never meet. They communicate through the *journal*, the user's local dat
 job belongs to its *guard*, a small process that closes it if no script comes (`noria.client.job.guard`).
 
 `option.py` decides whether a job lingers, and for how long. `lingering.py` claims a job at an executor's
-start, and hands it on at its end. `snapshot.py` has the stored state, and the rules for both steps.
-`waiting.py` runs in the guard, and `closing.py` closes lingering jobs early when a payment needs their money.
+start, and hands it on at its end. It also has the stored state, and the rules for both steps.
+`waiting.py` runs in the guard, and `noria.account.jobs.lingering` closes lingering jobs early when a payment
+needs their money.
 
 The escrow is shared, but the budgets are not: each script may spend its own budget, and no more. It *refills*
 the job with what earlier scripts have spent. A *cap* is the part of the escrow that is reserved for one

@@ -8,7 +8,7 @@ processes. `repeats.py` keeps equal warnings off the terminal. `handlers.py` war
 one of the script's log files.
 
 With ``logs="stdout"``, a call's standard output is no part of its log, and `standard_output.py` writes it to
-the script's. `redirection.py` decides when to suggest that option.
+the script's. `publisher.py` decides when to suggest that option.
 
 Nothing verifies a log, so all text is escaped before it is shown. Each stage keeps only the newest bytes and
 marks the gap, so a slow reader loses lines and never delays a call. The threads of the job or of the local

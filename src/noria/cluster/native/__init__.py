@@ -14,7 +14,7 @@ On the miner:
 On the agent:
 
 - `lending.py` starts the jails, and `runner.NativeRunner` runs the ordered calls in them.
-- `supplier.MinerSupplier` fetches packages from the miner, in the jails' threads.
+- `runner.MinerSupplier` fetches packages from the miner, in the jails' threads.
 
 `messages.py` and `outcomes.py` define and check what passes between the two. All attempts at a call settle
 one `work.FleetRun`, so the requester pays at most once.

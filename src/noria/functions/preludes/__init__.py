@@ -10,6 +10,6 @@ Steps cost fuel and are part of the unit's id, so each prelude is added only to 
 `bytecode` loads their guest code, because compiling it would cost more than most short calls.
 `extension` does the same for a helper that the capture has added as source.
 
-Two preludes only observe. `gaps` reports what the sandbox lacks, and `changed_globals` names a global whose
+Two preludes only observe. `gaps` reports what the sandbox lacks, and a second one names a global whose
 change the next unit will not have. Their findings precede the result as notices. `observers` adds both.
 """

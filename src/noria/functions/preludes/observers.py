@@ -1,4 +1,4 @@
-"""Add the steps that observe a call: those of `changed_globals` and of `gaps`.
+"""Add the steps that observe a call: they report changed globals, and what `gaps` finds.
 
 They follow the steps of a call's arguments and of its random stream, so they change neither its numbers nor
 its identity in a resume folder.
@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from noria.functions.capture import archive
 from noria.functions.captured import STANDARD, Call
-from noria.functions.preludes import changed_globals, gaps
+from noria.functions.preludes import gaps
+from noria.functions.preludes.bytecode import call_steps, executing, module_steps
 from noria.work.guest.container import MAX_ARCHIVE_BYTES, Step
 from noria.work.science_guest import layout
 
@@ -52,9 +53,25 @@ def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[St
     modules, has_initializer, subjects = observation
     steps: tuple[Step, ...] = ()
     if modules and installs:
-        steps += changed_globals.installation(first)
+        steps += installation(first)
     if modules:
-        steps += changed_globals.watching(first + len(steps), modules, has_initializer)
+        steps += watching(first + len(steps), modules, has_initializer)
     if subjects and installs:
         steps += gaps.installation(first + len(steps), " ".join(sorted(subjects)))
     return steps
+
+
+# Let a Python unit report a global that its call has changed, and that the next unit will not have.
+
+
+HOME: Final = "noria_globals"
+
+
+def installation(first: int) -> tuple[Step, ...]:
+    """Return the steps that load `globals_guest`, numbered from `first`."""
+    return module_steps(first, HOME, executing(HOME, "globals_guest"))
+
+
+def watching(first: int, modules: frozenset[str], has_initializer: bool) -> tuple[Step, ...]:
+    """Return the steps that begin to observe the globals of these modules."""
+    return call_steps(first, HOME, "watch", sorted(modules), has_initializer)

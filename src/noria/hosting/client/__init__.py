@@ -7,9 +7,9 @@ on which the owner has decided it. ``docs/protocol/hosting.md`` has the rules fo
 `HostedApp` in `hosted_app` drives each command. It sends transactions through `lease`, and calls the hosts
 through `owner`, whose answers `surveys` interprets. `uploads` sends them the files.
 
-- To deploy, `packing` makes a version, with the packages that `requirements` and `declared` find and `older`
-  mends. `local` tries its start-up on this machine, and `draws` warns of random values that it keeps. `terms`
-  checks the money, and `first_version` waits for hosts that answer and for a final draw.
+- To deploy, `packing` makes a version, with the packages that `requirements` and `declared` find. `local`
+  tries its start-up on this machine, and warns of random values that it keeps. `terms` checks the money, and
+  `first_version` waits for hosts that answer and for a final draw.
 - `backups` is the format of a backup, and `backup_files` names its file. `last_backups` saves the state
   before a closing or a restore destroys it.
 - `commands` runs the owner's commands on the hosted state, and `local_commands` on the local one.

@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 from typing import Final, Protocol
 from urllib.parse import quote, unquote
 
-from noria.hosting.gateway import conditions, paths
+from noria.hosting.gateway import paths
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse
 from noria.hosting.messages import RESPONSE_BYTES_MAX
 from noria.hosting.version import FILES, VERSION_BYTES_MAX, Update
@@ -99,16 +99,14 @@ class Gateway:
         name = request.name
         tag = b'"%b"' % blake3(b"".join(entry.chunks))[:16].hex().encode()
         kind = paths.content_type(entry.path)
-        part = conditions.asked_range(asked, tag, entry.size)
+        part = asked_range(asked, tag, entry.size)
         may_compress = entry.size in _COMPRESSED_SIZES and _COMPRESSED_TYPES.search(kind)
-        compresses = (
-            may_compress and part is None and request.method == "GET" and conditions.accepts_gzip(asked)
-        )
+        compresses = may_compress and part is None and request.method == "GET" and accepts_gzip(asked)
         # A weak tag keeps a visitor from resuming a compressed download with plain bytes.
         headers = [(b"etag", b"W/" + tag if compresses else tag), (b"cache-control", b"no-cache")]
         if may_compress:
             headers.append((b"vary", b"accept-encoding"))
-        if status := conditions.failed_condition(asked, tag):
+        if status := failed_condition(asked, tag):
             return HttpResponse(status, headers)
         if part is not None and not part:
             return HttpResponse(416, [(b"content-range", b"bytes */%d" % entry.size)])
@@ -200,3 +198,49 @@ def _joined(headers: Headers) -> dict[bytes, bytes]:
     for name, value in headers:
         values[name] = values[name] + b"," + value.strip() if name in values else value.strip()
     return values
+
+
+# The headers with which a visitor asks for a file on a condition, in part or compressed (RFC 9110).
+
+
+_RANGE: Final = re.compile(rb" *(?:([0-9]{1,19}) *- *([0-9]{0,19})|-([0-9]{1,19})) *")
+_GZIP: Final = re.compile(rb"gzip *(; *q=(1|0\.0*[1-9])[0-9.]*)?", re.IGNORECASE)
+
+
+def failed_condition(headers: Mapping[bytes, bytes], tag: bytes) -> int | None:
+    """Return 412 or 304 if a file with this strong tag must not be sent. Files have no dates."""
+    if b"if-match" in headers and not _lists(headers[b"if-match"], tag):
+        return 412
+    return 304 if _lists(headers.get(b"if-none-match", b"").replace(b"W/", b""), tag) else None
+
+
+def asked_range(headers: Mapping[bytes, bytes], tag: bytes, size: int) -> range | None:
+    """Return the bytes that a visitor asks for: None for the whole file, and no bytes if it lacks them.
+
+    Several ranges give the whole file.
+    """
+    unit, _, listed = headers.get(b"range", b"").partition(b"=")
+    if unit.lower() != b"bytes" or not listed or headers.get(b"if-range", tag) != tag:
+        return None
+    found = []
+    for text in listed.split(b","):
+        if not (match := _RANGE.fullmatch(text)):
+            return range(0)
+        first, last, suffix = match.groups()
+        start = max(0, size - int(suffix)) if suffix else int(first)
+        if part := range(start, min(size, int(last) + 1) if last else size):
+            found.append(part)
+        elif start == 0:
+            return None
+    if len(found) > 1:
+        return None
+    return found[0] if found else range(0)
+
+
+def accepts_gzip(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether a visitor names gzip, with a weight above 0."""
+    return any(_GZIP.fullmatch(each.strip()) for each in headers.get(b"accept-encoding", b"").split(b","))
+
+
+def _lists(value: bytes, tag: bytes) -> bool:
+    return value.strip() == b"*" or tag in map(bytes.strip, value.split(b","))

@@ -9,7 +9,7 @@ The rules are a state machine without I/O or a clock, so a simulation can run th
 `events`, and returns actions. Its parts share a `MemberState`, which is in `standing`:
 
 - `rules` has the notes and the writes, with `backlog` for waiting writes and `entries` for the next head.
-- `watch` records what each other host has shown, and `reads` decides at which head a read runs.
+- `standing.Watch` records what each other host has shown, and `reads` decides at which head a read runs.
 - `absences` excuses a silent member that is expected back, as after an outage.
 - `terms` drops a failed member, and `third_seat` lets another host join or has it replaced by a draw.
 
@@ -17,9 +17,9 @@ The rules are a state machine without I/O or a clock, so a simulation can run th
 (`content`), the sandbox and the network. `service.Host` follows the chain, keeps a replica for each
 application, collects the pay and deletes old stores. `server` answers calls, `meter` counts an application's
 use, and `shares` divides the worker processes among the applications. `warm_ups` rebuilds an image for which
-a request had no time. `rescues` keeps the data of the leases that a group's chain has lost. With `patches`,
-a service's copy carries only the changed bytes.
-A `courier` carries the notes, and `large_writes` fetches what they only name.
+a request had no time. `rescues` keeps the data of the leases that a group's chain has lost. With
+`content.make_patch`, a service's copy carries only the changed bytes. A `courier` carries the notes, and
+`large_writes` fetches what they only name.
 
 Invariants:
 

@@ -7,12 +7,12 @@ request asks for one or more *choices*, and each choice is produced by a *comple
 A request passes through these files:
 
 1. `app` checks the origin, host and key, so that a web page cannot spend money.
-2. `openai_requests`, `openai_chat` and `unsupported_fields` parse the body into an `Order`.
-3. `gateway` queues one completion for each choice. `conversations` suggests the miner that has cached the
+2. `openai_requests` and `unsupported_fields` parse the body into an `Order`.
+3. `gateway` queues one completion for each choice, and suggests the miner that has cached the
 beginning of the prompt.
 4. `completion` streams the answer from a miner, and lets another continue if that one is lost.
 5. `checks` decides whether to check the answer, who does so, and who is banned.
-6. `choices` merges the completions, and `openai_responses` formats them. `errors` and `refusals` word the
+6. `choices` merges the completions, and `openai_responses` formats them. `errors` words the
 failures.
 
 `standing_job` keeps a job open between requests, and replaces it when it has no usable miner left. `hiring`

@@ -3,30 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 from noria.client.receipt_files import JobReceipt
 from noria.inference.engine.answer import Answer
-from noria.inference.engine.formats import Request
+from noria.inference.engine.formats import Request, pack_numbers
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.checks import Checker
 from noria.inference.gateway.choices import Choices
 from noria.inference.gateway.completion import Completion
-from noria.inference.gateway.conversations import Conversations
 from noria.inference.gateway.errors import ApiError, api_error
-from noria.inference.gateway.refusals import refusal
 from noria.inference.gateway.settings import GatewaySettings
 from noria.inference.gateway.standing_job import StandingJob
 from noria.inference.models.store import InstalledModel
-from noria.inference.structured.errors import InvalidAnswer
+from noria.inference.structured.errors import USUAL_ADVICE, InvalidAnswer
 from noria.inference.structured.form import AnswerForm
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.types import Address
 
 REQUESTS_MAX: Final = 256
 QUEUE_SECONDS: Final = 300.0
@@ -181,3 +181,93 @@ def _busy(reason: str) -> ApiError:
 
 def _stopping() -> ApiError:
     return ApiError(503, "gateway_stopped", "the gateway has stopped: run `noria model serve` again")
+
+
+# Which miner has read the beginning of a prompt, and can therefore answer it sooner.
+
+
+CONVERSATIONS_MAX: Final = 1_024
+SUCCESSORS_MAX: Final = 4
+"""Users edit and regenerate turns. Without a limit, a short prompt could draw all work to one miner."""
+TAIL_TOKENS: Final = 4
+"""The end of a prompt that the next turn need not repeat, such as Qwen 3's empty thought."""
+
+
+class Conversations:
+    """A record of which miner has answered each recent prompt, and so probably has it in its cache.
+
+    Each prompt keeps a list with its miner, and each successor takes one entry from it.
+    """
+
+    def __init__(self) -> None:
+        self._miners: dict[tuple[int, bytes], list[Address]] = {}
+
+    def remember(self, prompt: Sequence[int], miner: Address) -> None:
+        """Record who has answered a prompt."""
+        if beginning := pack_numbers(prompt[:-TAIL_TOKENS]):
+            self._miners[len(beginning), hashlib.sha256(beginning).digest()] = [miner] * SUCCESSORS_MAX
+        if len(self._miners) > CONVERSATIONS_MAX:
+            del self._miners[next(iter(self._miners))]
+
+    def take(self, prompt: Sequence[int]) -> Address | None:
+        """Return the miner of the longest prompt that this one extends, and count the successor."""
+        data = pack_numbers(prompt[:-TAIL_TOKENS])
+        running = hashlib.sha256()
+        done = 0
+        longest = None
+        for size in sorted({size for size, _ in self._miners if size < len(data)}):
+            running.update(data[done:size])
+            done = size
+            longest = self._miners.get((size, running.digest())) or longest
+        return longest.pop() if longest else None
+
+
+# The error for a paid answer that is invalid, with advice that fits the request.
+
+
+LOOP_TOKENS_MIN: Final = 24
+LOOP_PERIOD_MAX: Final = 64
+LOOP_ROUNDS_MIN: Final = 3
+
+
+def refusal(error: InvalidAnswer, answer: Answer) -> ApiError:
+    """Return the error with status 422."""
+    code = "incomplete_answer" if error.is_cut else "malformed_answer"
+    failure = ApiError(422, code, f"{error}: {_advice(error, answer)}")
+    failure.is_paid = True
+    failure.summary = error.summary
+    if fault := error.fault:
+        failure.details = {"path": fault.field, "keyword": fault.keyword, "tool": error.tool}
+    return failure
+
+
+def _advice(error: InvalidAnswer, answer: Answer) -> str:
+    request = answer.request
+    if error.is_too_slow:
+        return "simplify the schema's patterns and references"
+    if error.is_cut and (error.fault is None or error.fault.is_unfinished):
+        if answer.finish_reason == "stop":
+            return "a stop string ended it, so change `stop`"
+        if _ends_in_loop(answer.tokens):
+            return (
+                "the model repeats itself, so change the prompt, "
+                "or set `frequency_penalty`, `maxLength` or `maxItems`"
+            )
+        if answer.model.could_write_more(request):
+            return "raise `max_tokens`, or ask for less"
+        return "the context or the miners' fuel limit allows no more, so shorten the prompt or ask for less"
+    advice = error.fault.advice if error.fault else USUAL_ADVICE
+    has_choice = request.guidance is None or request.guidance.top_k > 1
+    if request.temperature_thousandths and request.top_p_thousandths and has_choice:
+        return f"{advice}, or try another seed"
+    return advice
+
+
+def _ends_in_loop(tokens: Sequence[int]) -> bool:
+    """Return whether the last tokens repeat one short sequence, often and long enough to rule out chance."""
+    for period in range(1, LOOP_PERIOD_MAX + 1):
+        length = max(LOOP_TOKENS_MIN, LOOP_ROUNDS_MIN * period)
+        tail = tokens[-length:]
+        if len(tail) == length and tail[period:] == tail[:-period]:
+            return True
+    return False

@@ -11,7 +11,7 @@ The files, from the outside in:
 - `model_search` finds miners that have the model, before any money is locked.
 - `job` opens the job, chooses miners and raises their caps. The market's `JobLifecycle` does the rest.
 - `assignment` is the state for one miner: its units, its voucher, and the checks of its claims.
-- `session` carries an assignment's orders and polls while the miner is connected.
+- `job.StreamingSession` carries an assignment's orders and polls while the miner is connected.
 - `unit_stream` is one unit in flight, with its output, its fuel and its time limit.
 
 Invariants:

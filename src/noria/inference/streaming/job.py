@@ -10,11 +10,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from noria.inference.streaming import unit_stream
 from noria.inference.streaming.assignment import StreamingAssignment
-from noria.inference.streaming.session import StreamingSession
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
+from noria.market import messages
+from noria.market.messages import BlobPart, BytesPart, Followed
 from noria.market.requester.assignment.channel import MinerChannel
-from noria.market.requester.assignment.connection import WorkTransport
+from noria.market.requester.assignment.connection import (
+    Connection,
+    WorkTransport,
+)
+from noria.market.requester.assignment.result_poller import POLLS_MAX
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners, first_of
 from noria.market.requester.job_config import JobConfig
@@ -24,8 +30,12 @@ from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.warnings import WarningSink, drop_warning
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
+from noria.market.requester.transfer.downloads import Downloader
+from noria.market.requester.transfer.mover import Mover
+from noria.market.requester.transfer.uploads import Uploader
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
+from noria.work.units.ids import blob_id
 
 CHOOSE_SECONDS: Final = 10.0
 
@@ -267,3 +277,80 @@ class StreamingJob:
             stopped=units - done - sum(each.ordered for each in view.assignments),
             fuel=sum(each.fuel for each in view.assignments),
         )
+
+
+# Carry the messages of a `StreamingAssignment` while its miner is connected.
+
+
+INLINE_PARTS: Final = 8
+"""Enough for any model's input. A blob would count against the job's quota until the job ends."""
+
+
+class StreamingSession:
+    """One connection to a miner, with a task that sends its orders and several tasks that poll it."""
+
+    def __init__(self, assignment: StreamingAssignment, connection: Connection) -> None:
+        self._assignment = assignment
+        self._connection = connection
+        mover = Mover(connection, assignment.channel)
+        self._uploader = Uploader(mover)
+        self._downloader = Downloader(mover)
+        self._applying = asyncio.Lock()
+
+    async def exchange(self) -> None:
+        """Run until the assignment ends or a request fails."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                polling: set[int] = set()
+                tasks = [group.create_task(self._poll(polling, index)) for index in range(POLLS_MAX)]
+                tasks.append(group.create_task(self._order()))
+                await self._assignment.channel.ended.wait()
+                for task in tasks:
+                    task.cancel()
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    async def _order(self) -> None:
+        assignment = self._assignment
+        claimant = self._assignment.claimant
+        while True:
+            assignment.channel.has_orders.clear()
+            if (found := assignment.next_order()) is None:
+                await assignment.channel.has_orders.wait()
+                continue
+            number, order = found
+            unit = messages.Unit(number, order.fuel_limit, await self._parts(order.input))
+            kind = messages.Order if order.fuel_bound is None else messages.Stream
+            request = kind(claimant.job, claimant.index, [unit], assignment.next_voucher())
+            answer = await self._uploader.send_order(request, unit_stream.SILENT_SECONDS)
+            assignment.on_ordered(number, answer)
+
+    async def _parts(self, data: bytes) -> list[BytesPart | BlobPart]:
+        size = messages.INLINE_BYTES_MAX
+        if len(data) <= INLINE_PARTS * size:
+            return [BytesPart(data[start : start + size]) for start in range(0, len(data), size)]
+        blob = blob_id(data)
+        await self._uploader.send_blob(blob, data)
+        return [BlobPart(blob, len(data))]
+
+    async def _poll(self, polling: set[int], index: int) -> None:
+        """Poll if there is news for the miner, or if none of the other pollers is `polling`."""
+        assignment = self._assignment
+        connection = self._connection
+        while True:
+            while polling and not assignment.channel.has_news.is_set():
+                await assignment.channel.has_news.wait()
+            assignment.channel.has_news.clear()
+            polling.add(index)
+            poll = assignment.next_poll()
+            timeout = poll.wait_milliseconds / 1000 + unit_stream.SILENT_SECONDS
+            answer = await connection.ask(poll, Followed, timeout_seconds=timeout)
+            # Another poller must not acknowledge a result whose output this one still downloads.
+            async with self._applying:
+                for result in filter(assignment.wants, answer.collected.results):
+                    output = result.output
+                    if output is None:
+                        output = await self._downloader.fetch_output(result)
+                    assignment.on_result(result, output)
+                assignment.on_followed(poll, answer)
+            polling.remove(index)

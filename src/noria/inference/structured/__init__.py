@@ -16,7 +16,7 @@ less detail.
 4. `runs` removes the paths that never end, and bounds runs of digits.
 
 While the answer arrives, `reader` splits it into thought, content and calls. At the end it validates them
-with `schema`, and `faults` finds the field and keyword for the error of `errors`.
+with `schema`, and `reader.fault_in_text` finds the field and keyword for the error of `errors`.
 
 Invariants:
 

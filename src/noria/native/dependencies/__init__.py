@@ -5,7 +5,7 @@ version. A module that no index has must travel with the call.
 
 - `imports.py` reads the source of the user's modules, and follows their imports.
 - `installed.py` lists this machine's distributions, and judges whether an index is likely to have each.
-  `leftover_metadata.py` finds the version of a package that has several folders of metadata.
+  `installed.current_metadata` finds the version of a package that has several folders of metadata.
 - `requirements.py` decides which packages miners install.
 - `private_indexes.py` warns of a package whose name a stranger may own on the miners' index.
 """

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
@@ -18,7 +20,6 @@ from typing import Final
 from packaging.version import InvalidVersion, Version
 
 from noria.native.bootstrap.builds import WheelBuild, build_of
-from noria.native.dependencies.leftover_metadata import current_metadata
 from noria.work.distributions import COMPILED, is_for_mac, normalised
 
 CONDA_NAMES: Final = {
@@ -247,3 +248,37 @@ def _is_editable(direct_url: str | None) -> bool:
 def _has_trace_of_build(distribution: Distribution) -> bool:
     """Whether uv or an old pip has built a distribution from a source archive."""
     return any(distribution.read_text(file) is not None for file in ("uv_build.json", "installed-files.txt"))
+
+
+# Find the installed version of a package that has several folders of metadata.
+#
+# ``pip install --upgrade --target`` replaces a package's files, but leaves the earlier version's
+# ``dist-info``.
+
+
+MODULE: Final = re.compile(r"^(\w[^,\n]*\.(?:py|so)),sha256=([\w-]+)", re.MULTILINE)
+
+
+def current_metadata(folders: Sequence[Path]) -> tuple[Path, bool]:
+    """Return the folder whose record fits the modules on disk best, and whether no doubt remains."""
+    fits = {folder: _fit(folder) for folder in folders}
+    *_, second, best = sorted(folders, key=lambda folder: (fits[folder], folder.stat().st_mtime_ns))
+    is_whole, _ = fits[best]
+    return best, is_whole and fits[best] != fits[second]
+
+
+def _fit(metadata: Path) -> tuple[bool, int]:
+    """Return whether all recorded modules are on disk unchanged, and how many are."""
+    record = metadata / "RECORD"
+    rows = MODULE.findall(record.read_text(errors="replace")) if record.is_file() else []
+    count = sum(_digest(metadata.parent / name) == digest for name, digest in rows)
+    return 0 < count == len(rows), count
+
+
+def _digest(path: Path) -> str:
+    try:
+        with path.open("rb") as file:
+            digest = hashlib.file_digest(file, "sha256").digest()
+    except OSError:
+        return ""
+    return base64.urlsafe_b64encode(digest).decode().rstrip("=")

@@ -4,15 +4,16 @@
 
 - `units` holds the calls that have not ended, and delivers their results and errors.
 - `placement` gives the waiting calls to miners, from those that `candidates` finds. It runs one *pass* after
-  each change, and `moves` takes the calls that would be better off elsewhere.
+  each change, and `placement.CallMover` takes the calls that would be better off elsewhere.
 - `reserving` chooses the miner at which a large call can start soonest.
 - `limit` keeps the calls that run at once within ``max_running``.
-- `failures` keeps retries and further calls from failing machines, which `streaks` finds.
+- `failures` keeps retries and further calls from failing machines, which `failures.StreakTable` finds.
 - `funding` says which miners can be paid, raises their caps, and asks for top-ups.
 - `installations` says what the miners install.
 - `watchdog` lets time pass, and ends a job that makes no progress.
 - `waits` says why each call waits.
-- `recruiting` hires the machines that come later, and `absences` lets calls wait for those that sleep.
+- `recruiting` hires the machines that come later, and `placement.SleeperWait` lets calls wait for those that
+  sleep.
 
 Invariants:
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -20,7 +20,7 @@ from noria.network.discovery.outbound import OutboundPolicy, named_peer
 from noria.network.discovery.peer_exchange import PeerExchange
 from noria.network.discovery.peer_lists import RELAY_AGENT, SocketAddress, socket_of
 from noria.network.discovery.probe import probe
-from noria.network.errors import TransportError
+from noria.network.errors import TURNED_AWAY, TransportBusy, TransportError
 from noria.network.names import has_name
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.topics import chain_topics
@@ -29,12 +29,10 @@ from noria.node.config import NodeConfig
 from noria.node.discovery.announcer import Announcer
 from noria.node.discovery.directory import MinerDirectory
 from noria.node.discovery.eviction import Evictor
-from noria.node.discovery.isolation import explain_isolation
 from noria.node.discovery.key_guard import KeyGuard, MinerKey
 from noria.node.discovery.known_peers import KnownPeers, listen_address
 from noria.node.discovery.punching import HolePuncher
 from noria.node.discovery.reachability import Reachability
-from noria.node.discovery.relay_duty import relay_for_miners
 from noria.node.discovery.relays import RelayReservations
 from noria.node.discovery.seeds import SeedDialler, is_stalled
 from noria.node.errors import Unreachable
@@ -356,3 +354,66 @@ class Discovery:
             if line := problem():
                 self._report(line)
                 await asyncio.sleep(WARN_SECONDS)
+
+
+# Explains why a node has no peers.
+
+
+NAMED_MAX: Final = 3
+IDENTIFY_SECONDS: Final = 1.0
+_CHECK_PORT: Final = (
+    "Check the address, that a node of this network runs there, and that no firewall blocks the port"
+)
+_CHECK_ADDRESS: Final = "Check the address"
+_WAIT: Final = "The node keeps trying; if this lasts, name another peer with --bootstrap"
+
+
+async def explain_isolation(transport: Transport, addresses: Sequence[str]) -> str:
+    """Probe the first addresses, and return one line with each machine, its port and the remedy."""
+    found = await asyncio.gather(*(_diagnose(transport, address) for address in addresses[:NAMED_MAX]))
+    reasons = dict.fromkeys(reason for reason, _ in found)
+    # A node that answers shows that this machine gets out, so its remedy goes first.
+    remedy = min((remedy for _, remedy in found), key=(_WAIT, _CHECK_PORT, _CHECK_ADDRESS).index)
+    return f"waiting for peers: {'; '.join(reasons)}. {remedy}"
+
+
+async def _diagnose(transport: Transport, text: str) -> tuple[str, str]:
+    """Return why an address gives no peer, and the remedy."""
+    bare, _, expected = text.partition("/p2p/")
+    address = socket_of(bare)
+    if address is None:
+        return f"{bare} cannot be resolved", _CHECK_ADDRESS
+    node = f"the node at {address.ip}, port {address.port},"
+    try:
+        async with probe(transport.config, bare) as (_, peer):
+            pass
+    except TransportError as error:
+        if error.is_hangup:
+            return f"{node} closes the connection: {TURNED_AWAY}", _WAIT
+        cause = f"{error.cause:.100}"
+        return f"{address.ip} does not accept connections on port {address.port} ({cause})", _CHECK_PORT
+    if peer == transport.peer_id:
+        return f"{node} has this node's own peer id", _CHECK_ADDRESS
+    if expected and peer != expected:
+        return f"{node} has the peer id {peer}, not {expected}", _CHECK_ADDRESS
+    # The peer may have started since the last dial. Connect now: the caller then discards this explanation.
+    with suppress(TransportError):
+        await transport.dial(address.text(peer))
+    await asyncio.sleep(IDENTIFY_SECONDS)
+    return f"{node} answers, but is on another chain, is full, or is blocked", _WAIT
+
+
+async def relay_for_miners(transport: Transport, reachability: Reachability, table: CardTable) -> None:
+    """Relay for the peers that have a card, whenever others can reach this node. Runs until cancelled.
+
+    The table accepts a card only from the peer that a registry names, so strangers get no reservation.
+    """
+    applied: tuple[set[PeerId], list[str]] = (set(), [])
+    while True:
+        addresses = [address.text(transport.peer_id) for address in reachability.public_addresses()]
+        peers = {card.peer for card in table.cards()} if addresses else set()
+        if (peers, addresses) != applied:
+            with suppress(TransportBusy):
+                transport.relay_for(peers, addresses)
+                applied = peers, addresses
+        await next_tick(POLL_SECONDS)

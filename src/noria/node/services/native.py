@@ -17,6 +17,10 @@ from noria.bindings.members import is_member
 from noria.hosting.services.host.consent import ServiceMachine
 from noria.hosting.services.probe import await_answer
 from noria.jail.conda.channels import has_rattler
+from noria.jail.driver.hosting import Drivers, HostTerms
+from noria.jail.driver.members import MemberFinder, write_network
+from noria.jail.driver.support import DriverNetwork
+from noria.jail.driver.terms import HOST_FOLDER
 from noria.jail.gpus.discovery import find_gpus
 from noria.jail.machine import JailUnavailable, Machine, MachineSettings
 from noria.jail.miner.host import Host
@@ -28,15 +32,16 @@ from noria.market.messages import GPU_CORES
 from noria.market.miner.grants import Grants
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
+from noria.network.member_names import MEMBERS_ENTRY
 from noria.node.services.conda_settings import NO_RATTLER, conda_channels
 from noria.node.services.connection_settings import connection_policy
-from noria.node.services.scripts import start_scripts
 from noria.primitives.addresses import parse_address
 from noria.primitives.machine.priority import job_niceness
 from noria.work.blobs.errors import BlobStoreError
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
+
 
 _log = structlog.get_logger(__name__)
 
@@ -151,3 +156,26 @@ def _reserve(node: FullNode, host: Host, settings: MachineSettings, memory_bytes
     if node.fleet is not None and (own := node.fleet.fleet.snapshot().own) is not None:
         left = max(settings.memory_bytes - memory_bytes, 1)
         node.fleet.fleet.set_own(replace(own.offer, memory_bytes=left))
+
+
+async def start_scripts(
+    node: FullNode, host: Host, machine: Machine, folder: Path, stack: AsyncExitStack
+) -> None:
+    """Give a host its drivers, which `stack` closes. `folder` is that of the native calls.
+
+    A host without consent has them too, so that the files of earlier scripts can still be collected.
+    """
+    places = node.config.native_scripts
+    if places and not node.spec.is_group:
+        node.native_problem = "this miner runs no submitted scripts: only the members of a group can"
+        places = 0
+    genesis_root = node.chain.rules.genesis_root
+    terms = HostTerms(folder / HOST_FOLDER, places, node.miner_address, genesis_root, host.serves_directly)
+    finder = MemberFinder(node.access, node.transport.config)
+    stack.push_async_callback(finder.close)
+    network = DriverNetwork(folder / "network", MEMBERS_ENTRY, finder.policy(machine.settings.connections))
+    write_network(network.folder, node.spec, node.transport.peer_id)
+    drivers = Drivers(terms, machine, network, node.access)
+    stack.push_async_callback(drivers.close)
+    await drivers.open()
+    host.add_drivers(drivers)

@@ -10,7 +10,8 @@ One run:
 1. `folder` locks the miner's folder, and creates or decrypts its keys. `network` chooses the chain.
 2. `config` merges the folder's settings with the owner's `options`. `settings` and `machine` check them.
 3. `node` runs the node as a miner. A group's member uses it too.
-4. `onboarding` syncs, gets funds and registers. `run` then watches the miner, and reports `events`.
+4. `onboarding` syncs, gets funds and registers. `node.MiningRun` then watches the miner, and reports
+   `events`.
 
 Other commands get a miner's keys and a node of its chain from `local_miner`:
 

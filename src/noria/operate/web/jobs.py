@@ -6,10 +6,15 @@ Calls name a job by its row in the journal. Its number is missing at first, and 
 from __future__ import annotations
 
 import asyncio
+import base64
+import math
+import os
 import re
+import stat
+import time
 from collections.abc import Callable
-from contextlib import closing
-from dataclasses import asdict
+from contextlib import closing, suppress
+from dataclasses import asdict, dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, Final, TypeVar
@@ -26,23 +31,26 @@ from noria.bindings.market.job_on_chain import JobOnChain, chain_values
 from noria.client.disputes.reading import read_disputes, unread_disputes
 from noria.client.disputes.report import dispute_values
 from noria.client.logs.following import last_lines
+from noria.jail.driver.terms import LOG, ScriptRecord
+from noria.market.messages import ScriptState
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
 from noria.native.reports import without_reports
-from noria.operate.submitted.watching import explain_script
-from noria.operate.web.images import NoImage, read_image
-from noria.operate.web.scripts import known_script, refresh_script
-from noria.operate.web.upstream import Visitor
+from noria.operate.submitted.link import link_to
+from noria.operate.submitted.records import folder_of, readable_record_of
+from noria.operate.submitted.watching import LogText, explain_script, log_pieces, script_values
+from noria.operate.web.upstream import Upstream, Visitor
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import Error, OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
 from noria.rpc.errors import ParamError, server_error
 from noria.rpc.methods.explorer import page_size
 from noria.rpc.params import TEXT, BoolArg, Codec, CountArg, an_object, nullable
 from noria.rpc.registry import Registry
+from noria.work.units.ids import blob_id
 
 registry: Final = Registry()
 
@@ -317,3 +325,111 @@ def _unit_row(unit: ListedUnit) -> dict[str, Any]:
 
 def _shown(path: Path | None) -> str | None:
     return None if path is None else bytes(path).decode(errors="replace")
+
+
+# Reads a unit's output file if it is an image that a page may display.
+
+
+IMAGE_BYTES_MAX: Final = (8 << 20) - 1
+_SIGNATURES: Final = {
+    "image/png": rb"\x89PNG\r\n\x1a\n",
+    "image/jpeg": rb"\xff\xd8\xff",
+    "image/webp": rb"(?s)RIFF.{4}WEBP",
+}
+
+
+class NoImage(Error):
+    """The output cannot be displayed; the message says why."""
+
+
+def read_image(path: Path, output_id: bytes) -> tuple[str, str]:
+    """Return the media type and the content in base64, or raise `NoImage`.
+
+    The content must match the receipt, so a file that has replaced the output is never sent.
+    """
+    try:
+        # Opening a pipe would otherwise wait for a writer.
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+                raise NoImage("it is not a regular file")
+            data = file.read(IMAGE_BYTES_MAX + 1)
+    except OSError as error:
+        raise NoImage(f"the file cannot be read: {error.strerror}") from error
+    media_type = next((name for name, start in _SIGNATURES.items() if re.match(start, data)), None)
+    if media_type is None:
+        raise NoImage("it is not a PNG, JPEG or WebP image")
+    if len(data) > IMAGE_BYTES_MAX:
+        raise NoImage("the image has 8 MiB or more")
+    if blob_id(data) != output_id:
+        raise NoImage("the file has changed since the job wrote it")
+    return media_type, base64.b64encode(data).decode()
+
+
+# What the pages show of a submitted script. They poll, so its host is asked only now and then.
+
+
+FRESH_SECONDS: Final = 5.0
+ASK_SECONDS: Final = 3.0
+"""Longest time for which a host may delay a page. A long log is read further at the next poll."""
+TAIL_BYTES: Final = 32 << 10
+
+
+@dataclass(slots=True)
+class _Sighting:
+    """A host's latest answers. `tail` is the end of the first `offset` bytes of the log."""
+
+    state: ScriptState | None = None
+    problem: str = "it was not asked"
+    tail: bytes = b""
+    offset: int = 0
+    asked_at: float = -math.inf
+    asking: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+_SIGHTINGS: Final[dict[str, _Sighting]] = {}
+
+
+def known_script(stored: StoredJob) -> dict[str, Any] | None:
+    """Return the values of a job's script without asking its host, or None for another job."""
+    if (record := readable_record_of(stored)) is None:
+        return None
+    seen = _SIGHTINGS.get(record.name) or _Sighting()
+    return script_values(record, seen.state, seen.problem)
+
+
+async def refresh_script(upstream: Upstream, stored: StoredJob) -> list[str] | None:
+    """Ask a script's host if that is due, and return the log's latest lines. Return None for another job."""
+    if (record := readable_record_of(stored)) is None:
+        return None
+    seen = _SIGHTINGS.setdefault(record.name, _Sighting())
+    async with seen.asking:
+        if record.is_collected:
+            with suppress(OSError), (folder_of(record.name) / LOG).open("rb") as file:
+                file.seek(max(0, file.seek(0, 2) - TAIL_BYTES))
+                seen.tail = file.read()
+            seen.state = record.ending
+        elif time.monotonic() > seen.asked_at + FRESH_SECONDS:
+            await _ask(upstream, record, seen)
+            seen.asked_at = time.monotonic()
+    return LogText().of(seen.tail).splitlines()
+
+
+async def _ask(upstream: Upstream, record: ScriptRecord, seen: _Sighting) -> None:
+    problem = "its machine has not answered in time"
+    try:
+        async with (
+            asyncio.timeout(ASK_SECONDS),
+            upstream.connected() as access,
+            link_to(access, record) as link,
+        ):
+            seen.state = await link.state()
+            problem = ""
+            if seen.state is not None:
+                async for piece in log_pieces(link, seen.offset):
+                    seen.offset += len(piece)
+                    seen.tail = (seen.tail + piece)[-TAIL_BYTES:]
+    except TimeoutError:
+        pass
+    except (OperationError, ChainAccessError) as error:
+        problem = problem and str(error)
+    seen.problem = problem

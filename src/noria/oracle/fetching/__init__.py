@@ -8,7 +8,7 @@ one request to a site, and a *pause* is a wait that a site has asked for.
 `fetcher` takes each fetch through these steps:
 
 - `target` checks the URL and the headers, and `settings` supplies the operator's deny list and proxy.
-- `resolver` resolves the name, and `addresses` refuses private addresses.
+- `fetcher` resolves the name, and refuses private addresses.
 - `rates` waits for the site's turn, and obeys its pauses.
 - `link` opens the socket, and `connections` speaks HTTP over it and keeps it for later. If the node has an
   enclave, `relay` lets TLS end there instead, so that the enclave can sign the `page`.

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import re
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, Self
 
 from noria import _core
-from noria.oracle.fetching.addresses import check_addresses
 from noria.oracle.fetching.connections import Connection, KeptConnections, Response
 from noria.oracle.fetching.link import Connector, Link, connect_tcp, open_link
 from noria.oracle.fetching.page import TRUSTED_CONTENT_BYTES_MAX, FetchError, Page, Priority
 from noria.oracle.fetching.rates import BANNED, Pauses, RateLimit, asks_for_pause
-from noria.oracle.fetching.resolver import Resolver
 from noria.oracle.fetching.settings import FetchSettings
 from noria.oracle.fetching.target import (
     Target,
@@ -27,10 +26,12 @@ from noria.oracle.fetching.target import (
 )
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.internet.names import join_authority, system_lookup
-from noria.primitives.system.interfaces import interface_addresses
+from noria.primitives.internet.public_addresses import are_permitted
+from noria.primitives.system.interfaces import interface_addresses, interface_subnets
 
 if TYPE_CHECKING:
     from noria.oracle.fetching.relay import EnclaveRelay, PageEnclave
+
 
 FETCHES_MAX: Final = {Priority.FEED: 384, Priority.REQUEST: 2_560}
 """The number of unfinished fetches of each priority, including those that wait.
@@ -325,3 +326,67 @@ class Fetcher:
         await self._rate.wait(keys, (order.priority, order.rank), wait_seconds)
         deadline.reschedule(clock() + seconds_left)
         self._check_pauses(order)
+
+
+def check_addresses(addresses: Sequence[str], own: Iterable[str]) -> None:
+    """Raise `FetchError` unless all addresses are public, and outside `own` and the machine's subnets."""
+    try:
+        subnets = interface_subnets()
+    except OSError:
+        # A service may be denied the socket that lists them. It must still report, and `own` still applies.
+        subnets = []
+    if not are_permitted(addresses, own, subnets):
+        raise FetchError(
+            "address",
+            "the name leads to a private address or to this machine's own network: use a public site, or map "
+            "the name to its address with NORIA_ORACLE_HOSTS, or with --oracle-host for a reporter",
+        )
+
+
+# Resolves names in threads of their own, because a hostile name server can stall a lookup.
+
+
+LOOKUPS_MAX: Final = {Priority.FEED: 384, Priority.REQUEST: 1_280}
+"""Most running lookups of each priority: enough for five names of each served feed, and of 256 requests."""
+
+
+class Resolver:
+    """Runs one blocking `lookup` for each name at a time. A stalled one does not delay the process's exit."""
+
+    def __init__(self, lookup: Callable[[str], Sequence[str]]) -> None:
+        self._lookup = lookup
+        self._running: dict[str, asyncio.Future[Sequence[str]]] = {}
+        self._counts = dict.fromkeys(Priority, 0)
+
+    async def resolve(self, name: str, priority: Priority) -> Sequence[str]:
+        """Return at least one address, or raise `FetchError`."""
+        if name not in self._running:
+            self._start(name, priority)
+        # Other fetches may share this lookup, so one that is cancelled must not cancel it.
+        addresses = await asyncio.shield(self._running[name])
+        if not addresses:
+            raise FetchError("name", "the name cannot be resolved: check its spelling and the network")
+        return addresses
+
+    def _start(self, name: str, priority: Priority) -> None:
+        if self._counts[priority] >= LOOKUPS_MAX[priority]:
+            raise FetchError("rate", "too many names are being resolved: try again later")
+        loop = asyncio.get_running_loop()
+        thread = threading.Thread(target=self._run, args=(name, priority, loop), name="resolver", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:
+            raise FetchError("rate", "this machine allows no further thread: raise its limit") from error
+        self._counts[priority] += 1
+        self._running[name] = loop.create_future()
+
+    def _run(self, name: str, priority: Priority, loop: asyncio.AbstractEventLoop) -> None:
+        addresses: Sequence[str] = ()
+        with suppress(OSError, UnicodeError):
+            addresses = self._lookup(name)
+        with suppress(RuntimeError):  # The loop has closed.
+            loop.call_soon_threadsafe(self._finish, name, priority, addresses)
+
+    def _finish(self, name: str, priority: Priority, addresses: Sequence[str]) -> None:
+        self._counts[priority] -= 1
+        self._running.pop(name).set_result(addresses)

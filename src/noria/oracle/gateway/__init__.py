@@ -20,7 +20,7 @@ The files:
 - `signature` reads the function's types, and makes the source: one page, at the gateway's URL.
 - `follower` finds the source's open requests on the main chain, and hands them to `results`.
 - `results` calls the function within the owner's limits, through `function`, and keeps what it returns.
-- `failures` describes the function's exceptions for the log.
+- `function.describe_failure` describes the function's exceptions for the log.
 - `app` answers the members' fetches and the health check. A fetch that has to wait does so in `waiting_room`.
 - `rehearsal` is the part that runs in ``noria dev --oracle``.
 

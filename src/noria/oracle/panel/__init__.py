@@ -10,9 +10,10 @@ of statements and posts the report. ``docs/protocol/oracle-fetching.md`` specifi
   all, such as the draw.
 - `schedule` says which rounds are open, and `rounds` runs them. `witness` reads the source, stores the record
   in `records`, and signs through `guard`.
-- `links` sends the `messages` to other members, whose `server` puts statements into the `inbox`.
-- `choice` orders the collectors and selects the observations. `posting` sends the report if `refunds` says
-  that the gas is repaid.
+- `links` sends the `messages` to other members, whose `reporter.PanelServer` puts statements into the
+  `inbox`.
+- `rounds` also orders the collectors and selects the observations. `posting` sends the report if `refunds`
+  says that the gas is repaid.
 - `view` asks the members on behalf of the RPC, and `problems` collects the failures for the status.
 
 A reporter never signs two values for one question and time, which would cost its bond. So each signature is

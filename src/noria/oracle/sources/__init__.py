@@ -9,7 +9,7 @@ its *concern* is the kind under which the author can accept it.
 - Authoring: `file` reads and writes the editable form, `code` extracts a Python function, and `drafts` builds
   a source from URLs. `typed` generates the code for `result_types` from `result_code`.
 - Trying: `trial` observes the source on this machine, and collects the `doubts`. `checks` and `times` look at
-  the value and its age. `clock`, `secrets` and `outside_calls` look at the document. `values` formats what
+  the value and its age. `clock` and `trial` also look at the document. `values` formats what
   they find.
 
 Anybody can publish a document, so parsing never compiles or runs its code, and all reporters must accept

@@ -10,7 +10,7 @@ A unit passes through these files:
 1. `unit_future` holds the unit and, later, its result.
 2. `threads` queues it by priority. One pool thread for each worker takes units from that queue.
 3. `handle` is that thread's side of the worker. It sends the unit as a frame of `channel`.
-4. `process` is the worker itself. It loads the program, runs the unit and replies. `log_sender` sends the log
+4. `process` is the worker itself. It loads the program, runs the unit and replies. It sends the log
 meanwhile.
 
 `enclave_pool` uses the same queue and threads, but its workers are connections (`enclave_connection`) to one

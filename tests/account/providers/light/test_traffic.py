@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from noria.account.providers.light.nodes import NODES, QUERIES_OPEN
-from noria.account.providers.light.preimages import Preimages
+from noria.account.providers.light.reads import Preimages
 from noria.account.providers.network_access import finality_problem
 from noria.bindings.access import ChainAccessError, MinerContact
 from noria.bindings.market.views import read_drawn_miner, read_floor_price

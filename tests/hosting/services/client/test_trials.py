@@ -12,7 +12,7 @@ import pytest
 
 from noria.hosting.services.client import trials
 from noria.hosting.services.client.consent import NoHosts
-from noria.hosting.services.host import trials as host_trials
+from noria.hosting.services.host import server as host_trials
 from noria.hosting.services.settings import ServiceSettings
 from noria.jail.packages import NoWheel
 from noria.network.errors import Refusal, RequestRefused

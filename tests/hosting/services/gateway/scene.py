@@ -13,9 +13,9 @@ from noria.hosting.http_messages import HttpError, parse_response
 from noria.hosting.links import HostNotReached
 from noria.hosting.messages import decode
 from noria.hosting.services.client.opening import make_link
-from noria.hosting.services.gateway import pipes
+from noria.hosting.services.gateway import services
 from noria.hosting.services.gateway.services import ServiceGateway
-from noria.hosting.services.host.pump import pump
+from noria.hosting.services.host.proxy import pump
 from noria.hosting.services.messages import Opening
 from noria.hosting.services.pipe.channel import ChannelRefused
 from noria.hosting.services.pipe.server import PipeServer
@@ -170,9 +170,9 @@ async def running_script(handle):
 
 async def start_scene(stack: AsyncExitStack, monkeypatch, server, *, is_public=True, rate=0, **settings):
     scene = Scene(await stack.enter_async_context(server), is_public=is_public)
-    monkeypatch.setattr(pipes, "is_member", scene.is_member)
-    monkeypatch.setattr(pipes, "RETRY_SECONDS", 0.02)
-    monkeypatch.setattr(pipes, "WATCH_SECONDS", 0.02)
+    monkeypatch.setattr(services, "is_member", scene.is_member)
+    monkeypatch.setattr(services, "RETRY_SECONDS", 0.02)
+    monkeypatch.setattr(services, "WATCH_SECONDS", 0.02)
     scene.services = ServiceGateway(scene, scene)
     settings = GatewaySettings(rate=rate, **settings)
     gateway = listening(scene, scene.services, settings, ("127.0.0.1", 0), falls_back=False)

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from noria.hosting.services.host.pump import pump
+from noria.hosting.services.host.proxy import pump
 from noria.hosting.services.pipe.channel import ChannelBroken
 from noria.hosting.services.pipe.client import PipeClient
 from noria.hosting.services.pipe.server import PipeServer

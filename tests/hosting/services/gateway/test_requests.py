@@ -9,7 +9,7 @@ import tracemalloc
 import httpx
 import pytest
 
-from noria.hosting.services.gateway import pipes, requests
+from noria.hosting.services.gateway import requests, services
 from noria.hosting.services.host.decisions import SPENT
 from noria.hosting.services.pipe.channel import ChannelRefused
 from tests.hosting.gateway import serving
@@ -332,7 +332,7 @@ async def test_a_request_that_may_have_run_is_not_repeated(start, ask):
 
 
 async def test_an_expelled_host_gets_no_channel(start, ask, monkeypatch):
-    monkeypatch.setattr(pipes, "LEADER_SECONDS", 0.05)
+    monkeypatch.setattr(services, "LEADER_SECONDS", 0.05)
     scene = await start(running_uvicorn(mirror))
     scene.members.remove(FIRST)
     response = await ask(scene.port)

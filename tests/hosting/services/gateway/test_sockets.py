@@ -12,7 +12,7 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from noria.hosting.gateway import front
 from noria.hosting.services.gateway import services, sockets
 from noria.primitives.concurrency.room import FREE_BYTES, BufferBudget
-from noria.rpc.http import relayed
+from noria.rpc.http import server
 from tests.hosting.services.gateway.scene import running_script, running_uvicorn, until
 
 pytestmark = pytest.mark.slow
@@ -116,14 +116,14 @@ async def test_two_hundred_websockets_and_a_large_message_pass_a_stalled_one(sta
 
 @pytest.mark.long
 async def test_pings_keep_a_quiet_websocket_and_end_a_dead_one(start, monkeypatch):
-    monkeypatch.setattr(relayed, "PONG_SECONDS", 2)
-    schedule = relayed.RelayedWebSocketProtocol.schedule_ping
+    monkeypatch.setattr(server, "PONG_SECONDS", 2)
+    schedule = server.RelayedWebSocketProtocol.schedule_ping
 
     def soon(self):
         self.ping_interval = 0.05
         schedule(self)
 
-    monkeypatch.setattr(relayed.RelayedWebSocketProtocol, "schedule_ping", soon)
+    monkeypatch.setattr(server.RelayedWebSocketProtocol, "schedule_ping", soon)
     echo = Echo()
     scene = await start(running_uvicorn(echo, ws_ping_interval=0.05, ws_ping_timeout=30))
     async with dial(scene.port) as quiet:

@@ -7,8 +7,7 @@ from structlog.testing import capture_logs
 
 from noria.hosting.heads import Certificate, Head
 from noria.hosting.host.events import Note, Timing
-from noria.hosting.host.standing import BEATS_PER_SILENCE
-from noria.hosting.host.watch import CLOCK_RATE_MIN, Watch
+from noria.hosting.host.standing import BEATS_PER_SILENCE, CLOCK_RATE_MIN, Watch
 from noria.hosting.services.host import fence as fence_module
 from noria.hosting.services.host.connections import REMARKS_MAX, ConnectionLog
 from noria.hosting.services.host.fence import RESET_SECONDS, ConnectionFence

@@ -9,8 +9,6 @@ import pytest
 
 from noria.market.messages import Read, decode_request
 from noria.market.requester.job_contract import DrawTicket
-from noria.market.requester.scheduling.backlog import PASSING_MAX
-from noria.market.requester.scheduling.bench import STRIKES_MAX, SUSPENSION_SECONDS
 from noria.market.requester.scheduling.seating import (
     AWAY_SECONDS,
     GREETING_SECONDS,
@@ -18,6 +16,7 @@ from noria.market.requester.scheduling.seating import (
     UNITS_PER_HOLDER,
 )
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, STUCK_SECONDS
+from noria.market.requester.scheduling.unit_table import PASSING_MAX, STRIKES_MAX, SUSPENSION_SECONDS
 from noria.market.requester.units import Claim
 from noria.work.units.receipts import Status
 from tests.market.requester.fakes import FakeMiner, TruthfulRuns

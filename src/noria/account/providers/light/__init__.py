@@ -8,9 +8,9 @@ trails the nodes' heads.
 
 `LightAccess` (`access.py`) offers the interface of an RPC connection. `folder.py` reads the folder, and
 `nodes.py` keeps a few nodes connected. `tracker.py` follows steps to the last anchor, and then the headers
-after it. `reads.py` checks state, calls and receipts against these headers, and `preimages.py` keeps the
+after it. `reads.py` checks state, calls and receipts against these headers, and keeps the
 parts of their proofs. `transactions.py` sends transactions and proves their fate, `sender.py` explains slow
-confirmation, and `contacts.py` finds miners. `splits.py` notices that a group has left the last anchor's
+confirmation. `splits.py` notices that a group has left the last anchor's
 chain.
 
 Invariants:

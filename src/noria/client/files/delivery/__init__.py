@@ -4,7 +4,7 @@ A call works on a copy, and gets only the files that were sent. If it appends to
 its own rows. That looks like "remove the file if it exists, and then append", which is right, so the client
 can neither refuse nor merge. A file on the disk is *unseen* unless the call was sent exactly that version.
 
-`writer.py` replaces the files, and `changes.py` delivers removals, empty folders and execute bits.
+`writer.py` replaces the files, and delivers removals, empty folders and execute bits.
 `backups.py` keeps the old versions and the journal, and `differences.py` decides which files to name.
 `outputs.py` replaces the paths of ``outputs=`` whole, through the same backups.
 

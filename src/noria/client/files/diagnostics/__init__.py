@@ -4,7 +4,7 @@ Code such as ``if path.exists()`` raises no error for a file that was not sent, 
 something else. Each call therefore reports what it looks for. A miner may have written that report.
 
 - `missing.py` looks on this machine for what a call did not find, and `lookups.py` warns.
-- `alias_checks.py` finds code that depends on the folders that an alias hides.
+- `lookups.alias_problem` finds code that depends on the folders that an alias hides.
 - `references.py` finds the files to which a sent file refers. It runs `hdf5_reader.py` for HDF5.
 - `working_names.py` finds absolute names that are valid only in a call.
 - `sent_paths.py` says what the calls get.

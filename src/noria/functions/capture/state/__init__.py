@@ -9,11 +9,11 @@ warning now, or a *watcher*: guest code that reports a failed lookup with the re
 summarises the walk (`survey`), and then calls these parts:
 
 - `computed_names` sends the globals and modules that the code finds by a string.
-- `caches` sends the entries of `functools.lru_cache`.
+- `sending.send_caches` sends the entries of `functools.lru_cache`.
 - `library_state` sends or reports what the script has changed in libraries.
 - `settings` sends the command line, the loggers' levels and well-known settings.
 - `own_packages` lets the user's packages in ``packages=`` find their files.
-- `initializers` warns of an initializer that sets a seed.
+- `sending.warn_of_seeds` warns of an initializer that sets a seed.
 
 Invariants:
 

@@ -6,7 +6,8 @@ passed on piece by piece, so bodies may have any size.
 
 1. `services` answers the gateway's own paths, such as the login. For all others, it finds the visitor's
    ticket in the cookie, if `login` lets that cookie count for the request.
-2. `pipes` opens a channel to the host that the chain names as the leader, and waits out a takeover.
+2. `services.GatewayPipes` opens a channel to the host that the chain names as the leader, and waits out a
+   takeover.
 3. `requests` streams an HTTP request through the channel, and `sockets` a WebSocket. Both parse the server's
    answer with `responses`.
 

@@ -11,15 +11,16 @@ state and the owner's update. A host is *seated* while the chain lists it among 
 After each change or `rest`, the supervisor compares what should run with what does, and takes one step:
 
 1. `readiness` reads the confirmed version, asks `consent` for the machine, and starts the `installation`.
-2. `decisions` turns the known facts into holds. They come from `seat` (who leads), `halt` (the owner's stop),
-   `allowance` (the day's CPU time) and `copies`.
+2. `decisions` turns the known facts into holds. They come from `seat` (who leads), `copies.OwnerStopTracker`
+   (the owner's stop), `allowance` (the day's CPU time) and `copies`.
 3. Without a hold, `working` lays out ``/data``, `run` guards a jail on it, `process` keeps the server alive,
    and `schedules` starts the periodic commands.
 4. `copies` pauses the jail, scans ``/data``, lets the followers fetch the chunks, and proposes the snapshot.
 
-`proxy` and `pump` connect visitors to the server, `commands` runs the owner's commands beside it, and `fence`
-and `connections` control its outgoing connections. `trials` and `compatibility` answer an owner who has not
-paid yet. `leaders` remembers which hosts may have lost writes, and `farewell` saves those of a clean stop.
+`proxy` connects visitors to the server, `commands` runs the owner's commands beside it, and `fence`
+and `connections` control its outgoing connections. `server.PackageTrials` and `server.refuse_binaries` answer
+an owner who has not paid yet. `leaders` remembers which hosts may have lost writes, and `farewell` saves
+those of a clean stop.
 
 Invariants:
 

@@ -13,13 +13,12 @@ from typing import Final
 
 import structlog
 
-from noria.hosting.heads import SEATS, Write
+from noria.hosting.heads import SEATS, Head, Write
 from noria.hosting.host.replica import RUN_ERRORS, Replica
 from noria.hosting.host.server import WRITE_SECONDS
 from noria.hosting.messages import MalformedAppMessage
 from noria.hosting.services.host.allowance import DailyAllowance
 from noria.hosting.services.host.decisions import DataFit, may_propose
-from noria.hosting.services.host.halt import OwnerStopTracker
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.host.log import ServiceLog
 from noria.hosting.services.host.rest import DataActivity, LoopRest
@@ -28,7 +27,7 @@ from noria.hosting.services.host.working import WorkingData
 from noria.hosting.services.jail.data import DataScan, ServiceDataTooLarge
 from noria.hosting.services.messages import Copied, Prepare
 from noria.hosting.snapshots import ServiceSnapshot
-from noria.hosting.stops import with_stop
+from noria.hosting.stops import stop_in, with_stop
 from noria.network.config import FLOOR_BYTES_PER_SECOND
 from noria.network.errors import TransportError
 from noria.network.pacing import RateCaption, progress_limit
@@ -417,3 +416,44 @@ class CopyFetcher:
         except RUN_ERRORS as error:
             return f"{type(error).__name__}: {error}"[:TEXT_MAX]
         return ""
+
+
+class OwnerStopTracker:
+    """Tracks whether the owner has stopped the server, according to the newest head that this host signed.
+
+    That head counts even before its confirmation. After a restart, the stored confirmation can be older than
+    one that the owner has seen.
+
+    Attributes
+    ----------
+    until
+        The Unix time at which the stop ends, or 0 if none was in force at the last `load`.
+    """
+
+    def __init__(self, replica: Replica) -> None:
+        self.until = 0
+        self._replica = replica
+        self._loaded: Head | None = None
+
+    @property
+    def is_current(self) -> bool:
+        """Whether `until` is that of the newest head. Otherwise no jail may open."""
+        return self._loaded == self._newest
+
+    async def load(self) -> None:
+        """Read the newest head."""
+        while (head := self._newest) != self._loaded:
+            until = await asyncio.to_thread(self._read, head) if head and head.roots.update else 0
+            # A newer head may have arrived during the read, and the loop then reads that one.
+            if head == self._newest:
+                self.until = until
+                self._loaded = head
+
+    @property
+    def _newest(self) -> Head | None:
+        entry = self._replica.record.entry
+        return entry.head if entry else None
+
+    def _read(self, head: Head) -> int:
+        stop = stop_in(head, self._replica.store.folder(BlobId(head.roots.state)))
+        return stop.until if stop else 0

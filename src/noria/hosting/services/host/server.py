@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import platform
+import subprocess
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -20,18 +26,22 @@ from noria.hosting.hub.calls import app_id
 from noria.hosting.links import Links
 from noria.hosting.messages import MalformedAppMessage, caller_digest, decode, encode
 from noria.hosting.services import messages as wire
-from noria.hosting.services.host.compatibility import refuse_binaries
-from noria.hosting.services.host.consent import NO_HOSTING, Consents
+from noria.hosting.services.binaries import LINUX, Binary, BuildRequirements
+from noria.hosting.services.host.consent import NO_HOSTING, Consents, ServiceMachine
+from noria.hosting.services.host.copies import TEXT_MAX
+from noria.hosting.services.host.installation import PackageInstallation
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.host.proxy import RequestProxy
 from noria.hosting.services.host.seat import HostRole
 from noria.hosting.services.host.supervisor import Supervisor
-from noria.hosting.services.host.trials import PackageTrials
 from noria.hosting.services.jail.server import StartJail
+from noria.hosting.services.messages import PackagesTried
+from noria.hosting.services.settings import ServiceSettings
+from noria.jail.mounts.view import DATA, View
 from noria.jail.process import remove_folder
 from noria.network.errors import Refusal
 from noria.network.transport import Request
-from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time, stop_tasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.units.ids import BlobId
@@ -225,3 +235,116 @@ class ServiceServer:
             except OSError as error:
                 _log.warning("service_folder_not_removed", reason=str(error))
             await asyncio.sleep(SWEEP_SECONDS)
+
+
+# Whether this machine can run a service's compiled programs and Node add-ons.
+
+
+NODE_SECONDS: Final = 5
+
+
+def refuse_binaries(view: View, binaries: Iterable[Binary]) -> str:
+    """Return why a jail could not run one of them, with the remedy; normally nothing. It blocks."""
+    processor = platform.machine()
+    node = cache(partial(_node_version, view))
+
+    def mismatch(build: BuildRequirements) -> str:
+        if (build.system, build.processor) != (LINUX, processor):
+            return f"is for {build.system} on {build.processor}, but this miner has {processor}"
+        if build.loader.startswith(f"{DATA}/"):
+            return ""  # The service brings its own C library.
+        if build.loader and not view.has_command(build.loader):
+            return f"needs {build.loader}, which this miner lacks"
+        if 0 < _glibc() < build.glibc:
+            return f"needs glibc 2.{build.glibc}, but this miner has 2.{_glibc()}"
+        if build.node_abi and (found := node()) and found[1] != build.node_abi:
+            return f"is for another major version of Node than this miner's {found[0]}"
+        return ""
+
+    for binary in binaries:
+        # The reason of a build for this processor helps most.
+        builds = sorted(binary.builds, key=lambda build: build.processor != processor)
+        if all(reasons := [mismatch(build) for build in builds]):
+            return f"{binary.path} {reasons[0]}: {binary.remedy(processor)}"
+    return ""
+
+
+def _glibc() -> int:
+    """Return 36 for glibc 2.36, and 0 for another C library."""
+    with suppress(OSError, ValueError, IndexError):
+        return int((os.confstr("CS_GNU_LIBC_VERSION") or "").split(".")[1])
+    return 0
+
+
+def _node_version(view: View) -> tuple[str, int] | None:
+    """Return the version and the ABI of the machine's own Node, if that is known."""
+    with suppress(OSError, ValueError, subprocess.TimeoutExpired):
+        if program := view.find_command("node"):
+            command = [program, "-p", "process.version + ' ' + process.versions.modules"]
+            done = subprocess.run(
+                command, stdin=subprocess.DEVNULL, capture_output=True, timeout=NODE_SECONDS
+            )
+            version, abi = done.stdout.decode().split()
+            return version, int(abi)
+    return None
+
+
+# Installs a member's packages before the member pays for a service, or stops its server for an update.
+#
+# Only the host's own pip can tell whether its index has a wheel for its machine. The wheels stay in the
+# cache, so the service finds them there.
+
+
+TRIALS_MAX: Final = 8
+"""Half of the machine's installations, so that unpaid ones never keep a paid one waiting."""
+OWNER_TRIALS_MAX: Final = 4
+IDLE_SECONDS: Final = 30.0
+"""An owner that has not asked for this long has gone."""
+
+
+@dataclass(slots=True)
+class _PackageTrial:
+    """One trial installation, with the loop's time at which its owner has last polled it."""
+
+    owner: Address
+    installation: PackageInstallation
+    asked_at: float
+
+
+class PackageTrials:
+    """The unpaid installations with which owners try their packages. `run` ends those that nobody polls."""
+
+    def __init__(self) -> None:
+        self._trials: list[_PackageTrial] = []
+
+    async def answer(
+        self, machine: ServiceMachine, owner: Address, settings: ServiceSettings
+    ) -> PackagesTried:
+        """Begin an installation unless it has begun, and describe it. Raises `Refusal`."""
+        own = [each for each in self._trials if each.owner == owner]
+        trial = next((each for each in own if each.installation.is_for(settings)), None)
+        if trial is None:
+            if len(own) >= OWNER_TRIALS_MAX or len(self._trials) >= TRIALS_MAX:
+                raise Refusal("this miner is trying the packages of too many services")
+            trial = _PackageTrial(owner, PackageInstallation(machine, settings, IDLE_SECONDS), loop_time())
+            self._trials.append(trial)
+        trial.asked_at = loop_time()
+        installation = trial.installation
+        problem = installation.problem[:TEXT_MAX]
+        tried = PackagesTried(installation.folders is not None, problem, installation.note[:TEXT_MAX])
+        if tried.is_done or tried.problem:
+            await self._end([trial])
+        return tried
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        try:
+            while True:
+                await asyncio.sleep(IDLE_SECONDS)
+                await self._end([each for each in self._trials if loop_time() > each.asked_at + IDLE_SECONDS])
+        finally:
+            await self._end(self._trials)
+
+    async def _end(self, trials: list[_PackageTrial]) -> None:
+        self._trials = [each for each in self._trials if each not in trials]
+        await asyncio.gather(*(each.installation.close() for each in trials))

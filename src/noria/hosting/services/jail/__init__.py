@@ -6,8 +6,9 @@ long-lived processes: it starts several commands, accepts connections, and must 
 a *keeper*, a process that adopts the command's orphans.
 
 - `server` is the node's interface, `ServerJail`. `environment` prepares the files and variables of a jail.
-- `orders` is the node's end of the socket, and `worker` is the other end. `output` reads what commands print.
-- `processes` reads the jail's ``/proc`` for both ends, and `cpu` adds up the CPU time from it.
+- `orders` is the node's end of the socket, and `worker` is the other end. `server.JailOutputReader` reads
+  what commands print.
+- `processes` reads the jail's ``/proc`` for both ends, and `server.CpuClock` adds up the CPU time from it.
 - `data` lays out ``/data`` from a version and a state, through `writer`. It also scans the folder into a new
   state, through `walk`. `hashes` tells which files it need not read again.
 

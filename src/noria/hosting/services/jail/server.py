@@ -20,11 +20,10 @@ from typing import Final, TypeAlias
 
 from noria._core import MachineFailure
 from noria.hosting.services.jail import worker
-from noria.hosting.services.jail.cpu import CpuClock
 from noria.hosting.services.jail.environment import resident, variables_of
 from noria.hosting.services.jail.fleeting import fleeting_files
 from noria.hosting.services.jail.orders import JailWorkerAnswer, JailWorkerClient
-from noria.hosting.services.jail.output import JailOutputReader
+from noria.hosting.services.jail.processes import Status, all_processes, descendants, status_of
 from noria.hosting.services.settings import ServiceSettings
 from noria.jail.connections.policy import ConnectionPolicy
 from noria.jail.connections.relay import JailRelay
@@ -33,6 +32,7 @@ from noria.jail.cores import claim_cores
 from noria.jail.mounts.view import DATA, SCRATCH, View
 from noria.jail.process import DEATH_SECONDS, Jail, JailBroken, hand_over, remove_folder
 from noria.jail.protocol.calls import Call
+from noria.jail.usage import Meter
 from noria.jail.watch import Storage, Watch
 from noria.primitives.system.storage import O_PATH
 
@@ -364,3 +364,108 @@ class _JailResources:
             return False
         self._stack.close()
         return True
+
+
+# Counts the CPU time of a jail from outside, and never too much.
+
+
+_Reading = dict[tuple[int, int], Status]
+
+
+class CpuClock:
+    """Measures a jail's CPU time: that of its living processes, and of all that they have waited for.
+
+    The kernel forgets the children of a process that ignores ``SIGCHLD``. These count as far as a reading has
+    seen them.
+    """
+
+    def __init__(self, meter: Meter) -> None:
+        self._proc = meter.proc
+        self._ticks = 0
+        self._forgotten_ticks = 0
+        self._settled: _Reading = {}
+
+    @property
+    def seconds(self) -> float:
+        """The time at the last update."""
+        return self._ticks / os.sysconf("SC_CLK_TCK")
+
+    def update(self) -> None:
+        """Read the processes. The jail must not be closed."""
+        with suppress(OSError):
+            before = all_processes(self._proc)
+            # A child's time moves to an ancestor. Read in this order, it can be missed but not seen twice.
+            reading: _Reading = {}
+            for one in descendants(before, 0):
+                now = status_of(self._proc, one.pid)
+                if now is not None and now.key == one.key and not now.is_reaped:
+                    reading[now.key] = now
+            inherited = {one.key: one.children_ticks for one in before}
+            # Only two equal readings show that no process has ended, and no time has moved, between them.
+            if inherited == {key: one.children_ticks for key, one in reading.items()}:
+                self._settle(reading)
+            ticks = sum(one.own_ticks + one.children_ticks for one in reading.values())
+            self._ticks = max(self._ticks, ticks + self._forgotten_ticks)
+
+    def _settle(self, reading: _Reading) -> None:
+        """Add the time of the processes that have vanished since the last reading without being waited for.
+
+        That is the time of all vanished processes, less what the remaining ones have inherited from children.
+        """
+        missing = 0
+        for key, old in self._settled.items():
+            if key in reading:
+                missing -= reading[key].children_ticks - old.children_ticks
+            else:
+                missing += old.own_ticks + old.children_ticks
+        self._forgotten_ticks += max(0, missing)
+        self._settled = reading
+
+
+# Reads one output stream of a jailed command. A command that prints too fast has to wait.
+
+
+PIECE_BYTES: Final = 64 << 10
+PAUSE_SECONDS: Final = 0.004
+"""Follows each piece, so a stream carries at most 16 MB a second."""
+PIPE_BYTES_MAX: Final = 1 << 20
+"""The most that Linux lets an ordinary user's pipe hold."""
+
+
+class JailOutputReader:
+    """Reads one output stream of a jailed command at a bounded rate. It owns the reading end of the pipe."""
+
+    def __init__(self, pipe: int, on_data: Callable[[bytes], None]) -> None:
+        self._pipe = pipe
+        self._on_data = on_data
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        os.set_blocking(pipe, False)
+        self._listen()
+
+    def finish(self) -> None:
+        """Pass on what the pipe still holds, and close it."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._loop.remove_reader(self._pipe)
+        try:
+            rest = b""
+            with suppress(BlockingIOError):
+                rest = os.read(self._pipe, PIPE_BYTES_MAX)
+            for at in range(0, len(rest), PIECE_BYTES):
+                self._on_data(rest[at : at + PIECE_BYTES])
+        finally:
+            os.close(self._pipe)
+
+    def _listen(self) -> None:
+        self._loop.add_reader(self._pipe, self._read)
+
+    def _read(self) -> None:
+        try:
+            data = os.read(self._pipe, PIECE_BYTES)
+        except BlockingIOError:
+            return
+        self._loop.remove_reader(self._pipe)
+        if data:
+            self._timer = self._loop.call_later(PAUSE_SECONDS, self._listen)
+            self._on_data(data)

@@ -7,7 +7,7 @@ may idle.
 - `machine` says which of them may start a unit on a miner with one machine.
 - `cluster` does the same for a miner with *agents*, which are other machines that work for it. It knows
   neither reservations nor latest starts.
-- On one machine, `calls` refines the order of native calls. A large call gets a *reservation*, and `holds`
+- On one machine, `calls` refines the order of native calls. A large call gets a *reservation*, and *holds*
   keep room for calls that are on their way.
 - `backfill` lets later calls use the *gap* before a reservation, by the `timeline` of the time limits.
 - `waits` names the reasons for which calls wait, and `bounds` says for how long at most.

@@ -11,12 +11,13 @@ a secret order. This machine *overtakes* a late miner by running the unit itself
 waits for this client, so its delay does not count. The *cover* is the most that the court refunds.
 
 1. `scheduler` takes the units and the miners' events, through the interfaces in `links`.
-2. `unit_table` tracks each unit, which first waits in the `backlog`.
+2. `unit_table` tracks each unit, which first waits in its backlog.
 3. `replica_ordering` orders the replicas. `placement` says which miners may get one. `seating` holds each
    unit's secret order, which `ticket_order` draws and `lot` identifies.
 4. `reservations` sets money aside for each order, and `demands` decides how much of a miner's bill to
    believe.
-5. `timeouts` says when a replica is late, `overtaking` acts on it, and `bench` counts the strikes.
+5. `timeouts` says when a replica is late, `overtaking` acts on it, and `unit_table.MinerSuspensions` counts
+   the strikes.
 6. A seat that is not drawn is *handed over* if it waits for an upload that an idle miner does not need.
 7. A unit that waits for a drawn miner's room is *blocked*. This machine runs it while most miners are idle.
 

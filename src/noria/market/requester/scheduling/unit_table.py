@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable
+from bisect import insort
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Hashable, Iterator
 from concurrent.futures import CancelledError
+from math import inf
+from typing import Final
 
 from noria.market.requester.errors import JobClosed
-from noria.market.requester.scheduling.backlog import Backlog
-from noria.market.requester.scheduling.bench import MinerSuspensions
 from noria.market.requester.scheduling.links import AssignmentLink
 from noria.market.requester.units import Replica, UnitCounts, UnitState, WorkUnit
 from noria.market.requester.verification.agreement import Disputes
@@ -193,3 +194,127 @@ class UnitTable:
         self.pay(replica)
         # Free the output. The assignment keeps the receipt.
         replica.claim = None
+
+
+# The queue of units that wait for a miner.
+
+
+PASSING_MAX: Final = 256
+"""So many later units may pass one that waits for its miners. More would hold up the results in order."""
+
+
+class Backlog:
+    """Waiting units, oldest first. Units can be deferred while the fuel use of their kind is measured."""
+
+    def __init__(self) -> None:
+        self._next: list[UnitState] = []
+        """Priority units, oldest first."""
+        self._waiting: deque[UnitState] = deque()
+        self._deferred: dict[Hashable, deque[UnitState]] = {}
+        self._seated: dict[UnitState, frozenset[int]] = {}
+        """Units that wait for particular assignments."""
+
+    def __len__(self) -> int:
+        deferred = sum(map(len, self._deferred.values()))
+        return len(self._next) + len(self._waiting) + len(self._seated) + deferred
+
+    def add(self, state: UnitState, *, is_next: bool) -> None:
+        """Queue a unit; with `is_next`, ahead of all units that have not started."""
+        if is_next:
+            insort(self._next, state, key=lambda each: each.age)
+        else:
+            self._waiting.append(state)
+
+    def pop(self) -> UnitState | None:
+        """Remove and return the next unit; None if the queue is empty."""
+        while self._next or self._waiting:
+            state = self._next.pop(0) if self._next else self._waiting.popleft()
+            if not state.ended:
+                return state
+        return None
+
+    def wait_for(self, state: UnitState, indexes: Collection[int]) -> None:
+        """Set a unit aside until all these assignments have room."""
+        self._seated[state] = frozenset(indexes)
+
+    def is_too_far_ahead(self, state: UnitState) -> bool:
+        """Return whether a unit is over `PASSING_MAX` places after the first that waits for its miners."""
+        return state.age - next(iter(self._seated), state).age > PASSING_MAX
+
+    def pop_seated(self, with_room: set[int]) -> UnitState | None:
+        """Remove and return the first waiting unit whose assignments all have room."""
+        state = next((each for each, indexes in self._seated.items() if indexes <= with_room), None)
+        if state is not None:
+            del self._seated[state]
+        return state
+
+    def blocked(self, usable: set[int]) -> Iterator[UnitState]:
+        """Return the waiting units whose assignments are all usable, oldest first. They stay queued."""
+        return (state for state, indexes in self._seated.items() if indexes <= usable and not state.ended)
+
+    def unseat(self) -> None:
+        """Queue the units that wait for assignments again, because their seats may have passed on."""
+        for state in self._seated:
+            self.add(state, is_next=True)
+        self._seated.clear()
+
+    def defer(self, state: UnitState, kind: Hashable) -> None:
+        """Hold a unit back until its kind is resumed."""
+        self._deferred.setdefault(kind, deque()).append(state)
+
+    def resume(self, kind: Hashable) -> None:
+        """Return the deferred units of a kind to the queue, ahead of later units."""
+        self._waiting.extendleft(reversed(self._deferred.pop(kind, deque())))
+
+    def resume_unless(self, must_wait: Callable[[WorkUnit], bool]) -> None:
+        """Resume every kind that no longer has to wait."""
+        for kind, states in list(self._deferred.items()):
+            unit = next((state.unit for state in states if state.unit is not None), None)
+            if unit is None or not must_wait(unit):
+                self.resume(kind)
+
+
+# The miners that get no units, although nothing proves that they have lied.
+
+
+STRIKES_MAX: Final = 3
+"""A miner sits out after this machine has had to decide so many of its units."""
+SUSPENSION_SECONDS: Final = 60.0
+"""It sits out for this long, and twice as long each further time. An honest miner's bad minute thus passes,
+while one that stalls on purpose gets only a few more chances, however long the job is."""
+
+
+class MinerSuspensions:
+    """The record of the miners that sit out, and so get no units, and of their strikes.
+
+    A *strike* is a unit that this machine had to decide because the miner was late. `indexes` holds the
+    assignments that sit out now.
+    """
+
+    def __init__(self) -> None:
+        self.indexes: set[int] = set()
+        self._strikes: Counter[int] = Counter()
+        self._ends: dict[int, float] = {}
+
+    def strike(self, index: int, now: float) -> bool:
+        """Count a unit that a local run has taken over, and return whether its miner now sits out."""
+        if index in self.indexes:
+            return False
+        self._strikes[index] += 1
+        times, rest = divmod(self._strikes[index], STRIKES_MAX)
+        if not rest:
+            self.add(index, now + SUSPENSION_SECONDS * 2 ** (times - 1))
+        return not rest
+
+    def add(self, index: int, until: float = inf) -> None:
+        """Let an assignment sit out, by default for the rest of the job."""
+        self.indexes.add(index)
+        self._ends[index] = until
+
+    def release(self, now: float) -> None:
+        """Take back the assignments whose time is over."""
+        self.indexes -= {index for index in self.indexes if self._ends[index] <= now}
+
+    def pardon(self) -> None:
+        """Take back all assignments that sit out only for a while."""
+        self.indexes -= {index for index in self.indexes if self._ends[index] < inf}

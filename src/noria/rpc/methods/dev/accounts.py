@@ -9,11 +9,11 @@ import msgspec
 from msgspec import Raw
 
 from noria._core import Transaction, build_transaction
+from noria.execution.accounts import load_eth_account
 from noria.primitives.hexes import format_data
 from noria.rpc.context import Context
 from noria.rpc.errors import invalid_params, server_error
 from noria.rpc.methods.dev.control import control, dev_state
-from noria.rpc.methods.dev.signing import sign_message, sign_typed_data
 from noria.rpc.methods.eth_fill import complete, with_encoding
 from noria.rpc.methods.eth_send import receipt_once_mined, sent_hash
 from noria.rpc.params import (
@@ -147,3 +147,32 @@ async def sign_typed(context: Context, address: AddressArg, document: JsonArg) -
     if not isinstance(decoded, dict):
         raise invalid_params("invalid argument 1: typed data must be an object or its JSON text")
     return "0x" + (await context.node.workers.run(sign_typed_data, decoded, key)).hex()
+
+
+# Signing messages with the unlocked accounts of a development node.
+
+
+def sign_message(message: bytes, private_key: bytes) -> bytes:
+    """Return the 65-byte EIP-191 personal signature of a message."""
+    account = load_eth_account()
+    from eth_account.messages import encode_defunct
+
+    return bytes(account.sign_message(encode_defunct(message), private_key).signature)
+
+
+def sign_typed_data(document: dict[str, Any], private_key: bytes) -> bytes:
+    """Return the 65-byte EIP-712 signature of a typed document.
+
+    Raises
+    ------
+    RpcError
+        -32602 if the document is not valid EIP-712.
+    """
+    account = load_eth_account()
+    try:
+        return bytes(account.sign_typed_data(private_key, full_message=document).signature)
+    except Exception as error:
+        # The library raises many different exception types for invalid documents.
+        raise invalid_params(
+            f"invalid argument 1: not valid EIP-712 typed data: {str(error)[:200]}"
+        ) from None
