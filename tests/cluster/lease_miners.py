@@ -13,7 +13,7 @@ from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.server import FleetServer
 from noria.cluster.miner.work import ResourceNeed
 from noria.cluster.tickets import TicketStore
-from noria.cluster.versions import own_version
+from noria.primitives.releases import own_version
 
 GIB = 1 << 30
 CALL = "call"

@@ -25,7 +25,7 @@ from noria.cluster.messages import (
 )
 from noria.cluster.miner import spool
 from noria.cluster.miner.work import ResourceNeed
-from noria.cluster.versions import own_version
+from noria.primitives.releases import own_version
 from noria.work.workers import MachineFailure
 from tests.cluster.harness import until
 from tests.cluster.lease_miners import CALL, GIB, settle

@@ -3,7 +3,7 @@
 import pytest
 
 from noria.cluster.messages import Gone, Join, Leave, Offer, encode
-from noria.cluster.versions import own_version
+from noria.primitives.releases import own_version
 from noria.work.workers import MachineFailure
 from tests.cluster.lease_miners import GIB, miner, settle
 

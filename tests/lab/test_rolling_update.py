@@ -1,7 +1,6 @@
-"""A native group updates from release 0.7.0, one machine at a time, while two users' sweeps run."""
+"""A running group of release 0.8.0 updates one machine at a time, with a script and detached calls."""
 
 import json
-import re
 import sys
 from pathlib import Path
 
@@ -9,82 +8,107 @@ import pytest
 
 from noria.work.folders import cache_folder
 from tests.client.runtime import python_runtime
-from tests.compatibility.released_code import COMMIT_7, unpack_release
-from tests.lab.group import FOLDER, add_workstations, allow_jails, start_founding, version_of
-from tests.lab.machines import Command, Machine, wait_for
+from tests.compatibility.released_code import COMMIT_8, unpack_release
+from tests.lab.group import FOLDER, add_workstations, allow_jails, start_founding, version_of, wait_for_final
+from tests.lab.machines import Machine, wait_for
+from tests.lab.native_calls import calls
+from tests.lab.submitting import in_project
+from tests.lab.updating import closed_job, run_sweep
 from tests.lab.wiring import Lab
 from tests.native.jails import require_jail
+from tests.releases import RELEASE, UPDATE_THERE
 
-SWEEP = """
+CALLS = 12
+DETACHED = f"""
 import json, os, time
-from concurrent.futures import FIRST_COMPLETED, wait
-import noria
+from pathlib import Path
+from noria import NativeExecutor
 
-def square(number):
-    time.sleep(6)  # This outlasts a node's last commit, so that a stop interrupts calls.
+def evaluate(number):
+    time.sleep(8)  # Some calls have thus ended at a restart, while one runs and the others wait.
     return number * number
 
-with noria.NativeExecutor(memory="256 MiB") as executor:
-    futures = []
-    while not os.path.exists("updated"):
-        futures.append(executor.submit(square, len(futures)))
-        if len(pending := [each for each in futures if not each.done()]) >= 6:
-            for future in wait(pending, return_when=FIRST_COMPLETED).done:
-                future.result()
-    print("squares", json.dumps([each.result() for each in futures]))
+Path("pid").write_text(str(os.getpid()))
+with NativeExecutor("200 NOR", resume="sweep", detach="3d", time_limit="1m", memory="256 MiB") as executor:
+    squares = list(executor.map(evaluate, range({CALLS})))
+view = executor.stats()
+Path("result.json").write_text(json.dumps([squares, view.job, view.done, int(view.spent)]))
 """
+SUBMITTED = """
+import time
+from pathlib import Path
+
+Path("early.txt").write_text("before the update")
+time.sleep(3000)
+"""
+REFUSAL = f"the miner runs Noria {RELEASE}, and your machine an earlier release"
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(1_200)
-def test_no_call_fails_while_a_group_updates_one_machine_at_a_time(tmp_path: Path) -> None:
+@pytest.mark.timeout(1_500)
+def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path) -> None:
     require_jail()
     python_runtime()
-    released = str(unpack_release(COMMIT_7, tmp_path / "release"))
+    released = str(unpack_release(COMMIT_8, tmp_path / "release"))
     with Lab(tmp_path, cache_folder()) as lab:
-        founders = add_workstations(lab, 3)
-        old_laptop, _ = laptops = lab.add("old", "10.77.0.20"), lab.add("new", "10.77.0.21")
-        for machine in (*founders, old_laptop):
+        first, second = founders = add_workstations(lab, 2)
+        late, early = laptops = lab.add("late", "10.77.0.20"), lab.add("early", "10.77.0.21")
+        for machine in (*founders, late):
             machine.environment["PYTHONPATH"] = released
-        allow_jails(founders)
-        line, commands = start_founding(founders, "--native")
+        allow_jails([*founders, late])
+        line, commands = start_founding(founders, "--native --native-scripts 1")
         for command in commands:
             command.finish()
         for laptop in laptops:
             laptop.noria(f"network use {line}").finish()
-            (laptop.home / "sweep.py").write_text(SWEEP)
-        sweeps = [laptop.start("python sweep.py", sys.executable, "sweep.py") for laptop in laptops]
+        old_version = version_of(first)
 
+        # A script on any member holds up the update until it has ended.
+        (late.home / "project").mkdir()
+        (late.home / "project/steps.py").write_text(SUBMITTED)
+        in_project(late, "job submit --on ws2 --time-limit 1h steps.py").finish()
+        wait_for("the script's file", lambda: list((second.home / FOLDER).glob("**/project/early.txt")), 1)
         for machine in founders:
-            wait_for_calls_of_all(machine, sweeps)
             del machine.environment["PYTHONPATH"]
-            old_version = version_of(machine)
-            machine.noria("network upgrade").finish()
-            assert version_of(machine) > old_version
-            wait_for_calls_of_all(machine, sweeps)
+            assert "the submitted script of job 1 on ws2" in words(machine.noria("network upgrade").finish(1))
+            assert version_of(machine) == old_version
+        assert "back in your wallet" in words(in_project(late, "job cancel 1").finish())
 
-        for laptop in laptops:
-            (laptop.home / "updated").touch()
-        for sweep in sweeps:
-            sweep.finish()
-            squares = json.loads(sweep.line_with("squares ").removeprefix("squares "))
-            assert len(squares) > len(founders)
-            assert squares == [number * number for number in range(len(squares))]
-        assert any("native_call_stopped" in log_of(machine) for machine in founders)
+        (late.home / "detached.py").write_text(DETACHED)
+        script = late.start("python detached.py", sys.executable, "detached.py")
+        assert "at 2 miners" in script.line_with("You can leave")
+        late.administer("sh", "-c", f"kill -KILL {int((late.home / 'pid').read_text())}")
+        wait_for("an uncollected result", lambda: calls(first, "ended"))
+        first.noria("network upgrade").finish()
+        assert version_of(first) > old_version == version_of(second)
+        assert "orders_restored" in log_of(first)
+
+        # Both releases share the chain, but a job uses only one of them.
+        wait_for_final(founders, first.ask("noria_status")["epoch"])
+        assert f"ws2 gets no calls, because it {UPDATE_THERE}" in words(run_sweep(early))
+        for machine in (first, early):
+            assert UPDATE_THERE in words(machine.noria("network status").finish())
+
+        second.noria("network upgrade --drain").finish()
+        assert version_of(second) > old_version
+        assert REFUSAL in words(in_project(late, "job collect 1").finish(1))
+        collecting = late.noria("job collect sweep")
+        collecting.process.wait(240)
+        assert REFUSAL in words(str(collecting))
+
+        del late.environment["PYTHONPATH"]
+        late.start("python detached.py", sys.executable, "detached.py").finish()
+        squares, job, receipts, cost = json.loads((late.home / "result.json").read_text())
+        assert (squares, job, receipts) == ([n * n for n in range(CALLS)], 2, CALLS)
+        assert int(closed_job(late, job)["spent_wei"]) == cost
+        in_project(late, "job collect 1").finish()
+        assert (late.home / "project/early.txt").read_text() == "before the update"
+        assert "gets no calls" not in run_sweep(late)
+
+
+def words(output: str) -> str:
+    return " ".join(output.split())
 
 
 def log_of(machine: Machine) -> str:
     return (machine.home / FOLDER / "node.log").read_text()
-
-
-def wait_for_calls_of_all(machine: Machine, sweeps: list[Command]) -> None:
-    """Wait until the machine has started a further call of each sweep."""
-    start = len(log_of(machine))
-
-    def has_all() -> bool:
-        for sweep in sweeps:
-            assert sweep.process.poll() is None, str(sweep)
-        lines = [line for line in log_of(machine)[start:].splitlines() if "native_call_started" in line]
-        return len(set(re.findall("0x[0-9a-f]{40}", "\n".join(lines)))) == len(sweeps)
-
-    wait_for(f"a call of each user on {machine.name}", has_all)

@@ -1,6 +1,5 @@
-"""A group of an old release stops with open jobs, updates as a whole, and returns the jobs' money."""
+"""A group of an old release stops with open jobs, updates as a whole, returns their money, and works on."""
 
-import json
 import sys
 from pathlib import Path
 
@@ -9,9 +8,10 @@ import pytest
 from noria.primitives.types import NOR
 from noria.work.folders import cache_folder
 from tests.client.runtime import python_runtime
-from tests.compatibility.released_code import COMMIT_4, COMMIT_5, COMMIT_6, unpack_release
+from tests.compatibility.released_code import COMMIT_4, COMMIT_5, COMMIT_6, COMMIT_7, unpack_release
 from tests.lab.group import add_workstations, allow_jails, start_founding, version_of
-from tests.lab.machines import Machine, wait_for
+from tests.lab.machines import Machine
+from tests.lab.updating import closed_job, run_sweep
 from tests.lab.wiring import Lab
 from tests.native.jails import require_jail
 
@@ -38,12 +38,11 @@ os._exit(0)  # As in a crash, the jobs stay open.
     [
         pytest.param(COMMIT_4, id="0.4.0", marks=pytest.mark.soak),
         pytest.param(COMMIT_5, id="0.5.0", marks=pytest.mark.soak),
-        pytest.param(COMMIT_6, id="0.6.0", marks=pytest.mark.long),
+        pytest.param(COMMIT_6, id="0.6.0", marks=pytest.mark.soak),
+        pytest.param(COMMIT_7, id="0.7.0", marks=pytest.mark.long),
     ],
 )
-def test_the_money_of_open_jobs_returns_after_the_whole_group_has_updated(
-    tmp_path: Path, commit: str
-) -> None:
+def test_a_stopped_group_updates_refunds_its_open_jobs_and_runs_a_sweep(tmp_path: Path, commit: str) -> None:
     require_jail()
     python_runtime()
     released = str(unpack_release(commit, tmp_path / "release"))
@@ -74,27 +73,17 @@ def test_the_money_of_open_jobs_returns_after_the_whole_group_has_updated(
 
         for machine in (*founders, laptop):
             del machine.environment["PYTHONPATH"]
-        run_on_all(founders, "network up")
+        run_on_all(founders, "network upgrade")
         assert all(version_of(machine) > old_version for machine in founders)
         assert balance() <= before - 2 * BUDGET_WEI, "the jobs must still be open"
         for cancel in (f"job cancel {number}" for number in (1, 2)):
             laptop.noria(cancel).finish()
-        spent = sum(spent_wei(laptop, number) for number in (1, 2))
+        spent = sum(int(closed_job(laptop, number)["spent_wei"]) for number in (1, 2))
         assert 0 < spent < NOR
         assert 0 < before - spent - balance() < FEES_WEI_MAX
+        run_sweep(laptop)
 
 
 def run_on_all(machines: list[Machine], arguments: str) -> None:
     for command in [machine.noria(arguments) for machine in machines]:
         command.finish()
-
-
-def spent_wei(laptop: Machine, number: int) -> int:
-    """Wait until a job is closed, and return what its miners have earned."""
-
-    def closed() -> dict[str, str] | None:
-        lines = laptop.noria(f"job show {number} --json").finish().splitlines()
-        shown = json.loads("".join(line for line in lines if not line.startswith("warning: ")))
-        return shown if shown["state"] == "closed" else None
-
-    return int(wait_for(f"the refund of job {number}", closed, 2)["spent_wei"])

@@ -19,6 +19,7 @@ from noria.bindings.typed_data import Domain, details_hash, sign_approval, sign_
 from noria.execution.system_contracts import JOB_MARKET
 from noria.functions.captured import capture
 from noria.market.messages import (
+    VERSION,
     Allow,
     Approval,
     BytesPart,
@@ -150,7 +151,7 @@ class HostileAssignment:
         await self.dial()
         peer = self.who.transport.peer_id
         signature = sign_session(self.session, self.who.domain, self.job, self.k, peer)
-        hello = Hello(1, self.job, self.k, self.who.program, DETAILS, signature)
+        hello = Hello(VERSION, self.job, self.k, self.who.program, DETAILS, signature)
         async with asyncio.timeout(150):
             while True:
                 try:

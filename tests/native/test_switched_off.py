@@ -28,7 +28,7 @@ async def test_a_stranger_is_sent_to_a_founder_only_if_that_can_help(answers, re
     monkeypatch.setattr(thread, "read_members", AsyncMock(return_value=MINERS))
     monkeypatch.setattr(thread, "is_member", AsyncMock(return_value=False))
     monkeypatch.setattr(thread, "seek_admission", AsyncMock(return_value="admit"))
-    connection = AsyncMock(agent="noria/v0.8.0", ask_offer=AsyncMock(side_effect=answers))
+    connection = AsyncMock(ask=AsyncMock(side_effect=answers))
     monkeypatch.setattr(search, "Connection", lambda *_: connection)
     job = Mock(wallet=Mock(key=PrivateKey.generate()), _transport=Mock(peer_id="peer"))
     job._connected.access = AsyncMock(genesis_root=bytes(32))

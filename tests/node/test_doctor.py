@@ -14,6 +14,7 @@ from noria.primitives.types import GIB, MIB
 from tests.native.jails import require_jail
 from tests.node.free_ports import free_port
 from tests.primitives.system.machine_limits import machine
+from tests.releases import NEW_AGENT, OLD_AGENT, OWN_AGENT
 
 
 def test_every_check_has_a_name_and_a_result(tmp_path: Path) -> None:
@@ -176,13 +177,14 @@ def test_the_disk_is_that_of_the_users_data(tmp_path: Path, monkeypatch: pytest.
 @pytest.mark.parametrize(
     ("own", "agent", "old"),
     [
-        ("noria/v0.7.0.dev0/linux", "", None),
-        ("noria/v0.7.0.dev0/linux", "noria/v0.6.0.dev0/linux", "/ip4/192.0.2.1/tcp/1"),
-        ("noria/v0.6.0.dev0/linux", "noria-requester", "the node itself"),
+        (OWN_AGENT, "", None),
+        (OWN_AGENT, OLD_AGENT, "/ip4/192.0.2.1/tcp/1 has 0.8"),
+        (OWN_AGENT, NEW_AGENT, "/ip4/192.0.2.1/tcp/1 has 99.0"),
+        (OLD_AGENT, "noria-requester", "the node itself has 0.8"),
     ],
 )
-def test_old_nodes_are_named_and_unknown_ones_are_not(own: str, agent: str, old: str | None) -> None:
+def test_other_releases_are_named_and_unknown_ones_are_not(own: str, agent: str, old: str | None) -> None:
     peers = [{"agent": agent, "address": "/ip4/192.0.2.1/tcp/1/p2p/peer"}]
     result = doctor.check_releases({"web3_clientVersion": own, "noria_peers": peers}.__getitem__)
     assert result.status == ("warn" if old else "ok")
-    assert old is None or result.detail.endswith(f": {old}")
+    assert old is None or result.detail.endswith(f"but {old}")

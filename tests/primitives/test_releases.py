@@ -1,31 +1,29 @@
-"""Only a peer that shows an older release than the previous one counts as too old."""
-
-from importlib.metadata import version
+"""Work needs one release on both sides, and an unknown version never counts as another."""
 
 import pytest
 
-from noria.primitives.releases import OLDEST_PEER, is_too_old, release_of
+from noria.primitives.releases import release_of, release_problem, release_refusal
+from tests.releases import NEW, NEW_AGENT, OLD, OLD_AGENT, OWN, RELEASE, UPDATE_HERE, UPDATE_THERE
 
 
-@pytest.mark.parametrize(
-    "reported", ["0.1.0", "0.6.0.dev0", "0.6.99", "noria/v0.6.0.dev0/linux", "anvil-compatible/noria/v0.5.0"]
-)
-def test_a_release_before_the_previous_one_is_too_old(reported):
-    assert is_too_old(reported)
+@pytest.mark.parametrize("reported", [OLD, OLD_AGENT, f"anvil-compatible/{OLD_AGENT}"])
+def test_the_machine_with_the_earlier_release_is_asked_to_update(reported):
+    assert release_problem(reported) == UPDATE_THERE
+    assert release_refusal(reported, "miner").endswith("update Noria on it")
 
 
-@pytest.mark.parametrize("reported", ["0.7.0.dev0", "noria/v0.7.0.dev0/linux", "noria/v0.10.0/linux", "1.0"])
-def test_the_previous_release_and_later_ones_are_not(reported):
-    assert release_of(reported) is not None
-    assert not is_too_old(reported)
+@pytest.mark.parametrize("reported", [NEW, NEW_AGENT])
+def test_a_later_release_does_not_fit_either(reported):
+    assert release_problem(reported) == UPDATE_HERE
+    assert release_refusal(reported, "miner").endswith("have the miner updated")
+
+
+@pytest.mark.parametrize("reported", [OWN, f"{RELEASE}.17", f"noria/v{RELEASE}.1/darwin"])
+def test_all_versions_of_one_release_fit(reported):
+    assert release_problem(reported) == release_refusal(reported, "miner") == ""
 
 
 @pytest.mark.parametrize("reported", ["", "noria/test", "noria-relay", "other/v0.1", "0." + "1" * 5000])
-def test_an_unknown_version_is_not_old(reported):
+def test_an_unknown_version_is_not_another_release(reported):
     assert release_of(reported) is None
-    assert not is_too_old(reported)
-
-
-def test_the_oldest_peer_moves_with_each_release():
-    major, minor = release_of(version("noria"))
-    assert release_of(OLDEST_PEER) == (major, minor - 1)
+    assert release_problem(reported) == release_refusal(reported, "miner") == ""

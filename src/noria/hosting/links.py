@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
@@ -29,19 +28,17 @@ from noria.market.requester.assignment.connection import NotReachable, dial_mine
 from noria.network.config import ProtocolSpec
 from noria.network.errors import Refusal, RequestRefused, RequestTimeout, TransportError
 from noria.network.peers import CIRCUIT, PeerId, PeerInfo
+from noria.network.releases import agent_of, await_agent, refuse_other_release
 from noria.network.transport import Handler, Request, TransportProtocol
-from noria.primitives.releases import PEER_TOO_OLD, is_too_old
+from noria.primitives.releases import release_problem
 from noria.primitives.types import Address
 
 REDIAL_SECONDS: Final = 1.0
-IDENTIFY_SECONDS: Final = 5.0
-"""How long a call waits for a peer to state its release. That normally takes one round trip."""
-_POLL_SECONDS: Final = 0.01
 _LINKS_MAX: Final = 4_096
 
 
 class HostNotReached(TransportError):
-    """No connection leads to a host, or its release is too old, so the call was not sent."""
+    """No connection leads to a host, or it runs another release, so the call was not sent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +60,7 @@ class _HostLink:
     relays: Sequence[str] = ()
     circuit: _SeenCircuit | None = None
     is_supported: bool = False
-    """Whether the peer has identified itself, and is not too old. An old one may be updated at any time."""
+    """Whether the peer has identified itself, with no other release. Any other may be updated soon."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -73,7 +70,7 @@ class Links:
     The default protocol is hosting's. A node that is itself a host sets `local` to its own handler, which
     then answers the calls to that node.
 
-    A host that announces too old a release gets no call. Owners, gateways and other hosts therefore treat it
+    A host that announces another release gets no call. Owners, gateways and other hosts therefore treat it
     as a failed one, and the error names the remedy.
     """
 
@@ -108,24 +105,31 @@ class Links:
                     link.next_dial = clock() + REDIAL_SECONDS
         raise HostNotReached(f"the host 0x{miner.hex()} is not reachable: {link.problem}")
 
-    def is_too_old(self, miner: Address) -> bool:
-        """Return whether a miner is connected, and has announced too old a release. It does not dial."""
+    def release_problem(self, miner: Address) -> str:
+        """Describe a connected miner that has announced another release; otherwise return nothing."""
         link = self._link(miner)
         if link.is_supported:
-            return False
-        agent = next((info.agent for info in self.transport.peers() if info.peer == link.peer), "")
-        link.is_supported = bool(agent) and not is_too_old(agent)
-        return is_too_old(agent)
+            return ""
+        agent = agent_of(self.transport, link.peer) or ""
+        problem = release_problem(agent)
+        link.is_supported = bool(agent) and not problem
+        return problem
 
     async def identify(self, miner: Address) -> PeerId:
         """Do what `connect` does, and give the peer a moment to announce its release."""
         peer = await self.connect(miner)
-        link = self._link(miner)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(IDENTIFY_SECONDS):
-                while not (self.is_too_old(miner) or link.is_supported) and self.transport.is_connected(peer):
-                    await asyncio.sleep(_POLL_SECONDS)
+        if not self._link(miner).is_supported:
+            await await_agent(self.transport, peer)
         return peer
+
+    def serve(self, handler: Handler) -> None:
+        """Let a host's `handler` answer the calls of other peers, unless they run another release."""
+
+        async def answer(request: Request) -> bytes:
+            await refuse_other_release(self.transport, request.peer, "host")
+            return await handler(request)
+
+        self.transport.serve(self._protocol, answer)
 
     def check_relay_loss(self, miner: Address) -> bool:
         """Return whether a miner was last reached through a relay, and this node has since lost both.
@@ -155,8 +159,8 @@ class Links:
         `seconds` limits the silence of a transfer, and the duration of any other call.
         """
         peer = await self.identify(miner)
-        if self.is_too_old(miner):
-            raise HostNotReached(f"the host 0x{miner.hex()} {PEER_TOO_OLD}")
+        if problem := self.release_problem(miner):
+            raise HostNotReached(f"the host 0x{miner.hex()} {problem}")
         data = encode(call)
         if peer != self.transport.peer_id:
             try:

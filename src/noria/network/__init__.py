@@ -9,6 +9,7 @@ misbehaves, until it is banned. An *outbound* peer is one that this node has dia
 
 - The transport: ``transport.py`` wraps the swarm for asyncio, with the limits in ``config.py``. ``topics.py``
   names a chain's topics and protocols, and ``messages.py`` encodes statuses and requests for blocks.
+- ``releases.py`` learns which release of Noria a peer runs.
 - Finding peers and miners: ``discovery/`` trades lists of peers, and the miners' signed addresses.
 - Large files: ``blobs.py`` serves them in verifiable pieces, and ``blob_transfer.py`` downloads them.
   ``pacing.py`` fits long transfers to slow lines. ``state/`` transfers the state of a block.

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.primitives.diagnostics.checks import CheckResult
-from noria.primitives.releases import OLDEST_PEER, is_too_old
+from noria.primitives.releases import own_version, release_of, release_problem
 from noria.primitives.system import is_linux
 from noria.primitives.system.limits import free_memory_bytes, total_memory_bytes
 from noria.primitives.system.storage import sync_descriptor
@@ -33,7 +33,7 @@ DISK_FAIL: Final = GIB // 2
 MEMORY_WARN: Final = GIB
 MEMORY_FAIL: Final = 256 * MIB
 FILES_WARN: Final = 1_024
-OLD_NODES_SHOWN: Final = 8
+NODES_SHOWN: Final = 8
 LIBRARIES: Final = ("eth-account", "msgspec", "starlette", "structlog", "uvicorn", "uvloop", "websockets")
 
 
@@ -255,18 +255,25 @@ def check_reachability(read_status: Callable[[], Any]) -> CheckResult:
 
 
 def check_releases(call: Callable[[str], Any]) -> CheckResult:
-    """Check that neither a running node nor one of its peers is too old. `call` asks the node by RPC."""
+    """Check that a running node and its peers have this machine's release. `call` asks the node by RPC."""
     return _guarded("releases", lambda: _releases(call("web3_clientVersion"), call("noria_peers")))
 
 
 def _releases(own: str, peers: list[dict[str, Any]]) -> CheckResult:
-    old = [peer["address"].partition("/p2p/")[0] for peer in peers if is_too_old(peer["agent"])]
-    if is_too_old(own):
-        old.insert(0, "the node itself")
-    if not old:
-        return CheckResult("releases", "ok", f"no node is known to be older than {OLDEST_PEER}")
-    detail = f"older than {OLDEST_PEER}: {', '.join(old[:OLD_NODES_SHOWN])}"
-    return CheckResult("releases", "warn", mask_unprintable(detail), "update Noria there, and restart it")
+    agents = [
+        ("the node itself", own),
+        *((each["address"].partition("/p2p/")[0], each["agent"]) for each in peers),
+    ]
+    others = [
+        f"{place} has {release[0]}.{release[1]}"
+        for place, agent in agents
+        if release_problem(agent) and (release := release_of(agent))
+    ]
+    if not others:
+        return CheckResult("releases", "ok", "no node is known to run another release")
+    detail = f"this machine has {own_version()}, but {', '.join(others[:NODES_SHOWN])}"
+    remedy = "update the older Noria, and restart its node: a job uses only the machines of its own release"
+    return CheckResult("releases", "warn", mask_unprintable(detail), remedy)
 
 
 def _reachability(status: dict[str, Any]) -> CheckResult:

@@ -21,8 +21,8 @@ from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.account.providers.saved_network import NODES_MAX, GroupNetwork, save_network
 from noria.cli.shared.node_access import connected, rpc_url
 from noria.client.wasm.registry import _published
-from noria.primitives.releases import PEER_TOO_OLD
 from tests.account.providers.scripted_node import FACTS, HEADER, ROOT, SILENT, Node, Refusal
+from tests.releases import OLD_AGENT, OWN_AGENT, UPDATE_THERE
 
 OTHER_CHAIN = {**FACTS, "genesisRoot": "0x" + "99" * 32}
 TIP = "eth_maxPriorityFeePerGas"
@@ -247,11 +247,11 @@ def test_any_report_gives_a_usable_list(reported: list[str]) -> None:
 
 @pytest.mark.parametrize(
     ("version", "is_named"),
-    [("noria/v0.6.0.dev0/linux", True), ("noria/v0.7.0.dev0/linux", False), (Refusal(-32601, "no"), False)],
+    [(OLD_AGENT, True), (OWN_AGENT, False), (Refusal(-32601, "no"), False)],
 )
 async def test_an_old_node_is_named_and_an_unknown_one_is_not(nodes, version, is_named) -> None:
     nodes[0].answers["web3_clientVersion"] = version
     warnings: list[str] = []
     access = await network_access.open_access(nodes[0].url, warnings.append)
     await access.close()
-    assert warnings == [f"the node at {nodes[0].url} {PEER_TOO_OLD}"] * is_named
+    assert warnings == [f"the node at {nodes[0].url} {UPDATE_THERE}"] * is_named

@@ -180,7 +180,7 @@ def test_a_former_member_with_a_newer_invitation_has_no_node_of_its_own(tmp_path
     ("running", "stops"), [("0.9.0", True), ("0.10.0", False), ("0.11.0", False), ("?", False)]
 )
 def test_an_upgrade_restarts_only_an_older_noria(tmp_path, monkeypatch, running, stops):
-    monkeypatch.setattr(version, "version", lambda _: "0.10.0")
+    monkeypatch.setattr(version, "own_version", lambda: "0.10.0")
     monkeypatch.setattr(process.Endpoint, "call", lambda *_: f"noria/v{running}/linux/python3.0.1")
     monkeypatch.setattr(process, "running_pid", lambda _: 1)
     monkeypatch.setattr(process, "stop", Mock())

@@ -20,18 +20,21 @@ from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, n
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, line_with
 from tests.cli.network.computers import computer as computer
 from tests.node.networks import wait_for
+from tests.releases import NEW_AGENT, OLD_AGENT, OWN_AGENT, UPDATE_HERE, UPDATE_THERE
 
 SHORT_DAY = [sys.executable, "-c", QUICK_FOUNDER.replace("**", "leak_epochs=8, **")]
 SPLIT_SECONDS = 400
 
 
-def test_old_and_unknown_releases_are_told_apart():
-    agents = ["noria/v0.6.0/linux", "noria/v0.7.0.dev0/linux", "noria/v0.10.0/linux", "noria/x", "other/v0.1"]
+def test_other_and_unknown_releases_are_told_apart():
+    agents = [OLD_AGENT, OWN_AGENT, NEW_AGENT, "noria/x", "other/v0.1"]
     members = {str(number): bytes([number]) * 20 for number in range(6)}
     announced = {str(number): (agent, "/ip4/192.0.2.1/tcp/1") for number, agent in enumerate(agents)}
     risks = split_risks(members, announced | {"stranger": announced["0"]}, {"handover": 0})
-    [problem] = risks.problems
-    assert f"{checksum_address(members['0'])} at /ip4/192.0.2.1/tcp/1 runs a Noria older than" in problem
+    assert risks.problems == [
+        f"member {checksum_address(members[peer])} at /ip4/192.0.2.1/tcp/1 {problem}"
+        for peer, problem in (("0", UPDATE_THERE), ("2", UPDATE_HERE))
+    ]
     assert risks.unknown == [checksum_address(members[peer]) for peer in "345"]
     assert split_risks({}, {}, {}).problems == [LACKS_HANDOVER]
 

@@ -14,13 +14,13 @@ from noria.market.messages import AskEnclave, Attest, EnclaveOffer
 from noria.market.requester.confidential import enclave_search
 from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.network.errors import RequestRefused
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.work.runtimes import SCIENCE, pinned
 from tests.cli.command import noria_here
 from tests.client.enclave_world import SIMULATED, UNBONDED, WAIT_SECONDS, Tap, confidential, enclave_world
 from tests.contracts.market import PRICE, REQUESTER
 from tests.contracts.network import address
 from tests.enclave.enclaves import until
+from tests.releases import OLD_AGENT, UPDATE_THERE
 
 pytestmark = [
     pytest.mark.slow,
@@ -188,8 +188,8 @@ def test_an_enclave_without_the_runtime_is_not_chosen(world):
 
 
 def test_the_enclave_of_an_old_miner_is_named_and_not_hired(world, monkeypatch):
-    monkeypatch.setattr(Tap, "agent", "noria/v0.6.0.dev0/linux")
+    monkeypatch.setattr(Tap, "agent", OLD_AGENT)
     offer(world, {})
     message = refusal(world)
-    assert "5 run an old Noria" in message
-    assert PEER_TOO_OLD in message
+    assert "5 run another release" in message
+    assert UPDATE_THERE in message

@@ -17,7 +17,6 @@ from noria.client.logs.lines import LINE_BYTES_MAX, MISSING, LineSplitter
 from noria.client.logs.publisher import LogPublisher
 from noria.market.messages import LogPiece, MalformedWorkMessage, Tailed
 from noria.market.requester.assignment import log_poller
-from noria.market.requester.assignment.abilities import MinerAbilities
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
 from noria.native.reports import shown_lines
 from noria.work.units.logs import LogBuffer
@@ -202,7 +201,7 @@ class Miner:
         self.positions = []
         self.rounds = 0
         self.unit = SimpleNamespace(unit_id=UNIT, log=log)
-        channel = SimpleNamespace(claimant=SimpleNamespace(job=1, index=0), abilities=MinerAbilities())
+        channel = SimpleNamespace(claimant=SimpleNamespace(job=1, index=0), sends_logs=True)
         self.poller = log_poller.LogPoller(channel, self, self.running)
 
     def running(self):

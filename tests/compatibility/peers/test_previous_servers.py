@@ -5,7 +5,7 @@ import pytest
 from noria.childchain.hub.events import Challenged, Committed, Kept
 from noria.primitives.types import NOR
 from tests.childchain.scenarios import worlds
-from tests.compatibility.released_code import COMMIT_7, unpack_release
+from tests.compatibility.released_code import COMMIT_8, unpack_release
 from tests.oracle.scenarios import language as oracle
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1500)]
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.timeout(1500)]
 
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory):
-    return unpack_release(COMMIT_7, tmp_path_factory.mktemp("release"))
+    return unpack_release(COMMIT_8, tmp_path_factory.mktemp("release"))
 
 
 @pytest.mark.parametrize("old", ["shop-operator", "alice"])

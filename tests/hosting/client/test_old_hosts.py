@@ -1,4 +1,4 @@
-"""A host that announces too old a release is named, and gets no call, no signature and no seat."""
+"""A host that announces another release is named, and gets no call, no signature and no seat."""
 
 import secrets
 from contextlib import AsyncExitStack
@@ -8,7 +8,6 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from noria.bindings.access import MinerContact
-from noria.hosting import links as links_module
 from noria.hosting import messages as wire
 from noria.hosting.client import first_version
 from noria.hosting.client.hosted_app import HostedApp
@@ -22,19 +21,18 @@ from noria.hosting.services.client import consent
 from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.messages import Consent
 from noria.hosting.services.settings import ServiceSettings
+from noria.network import releases
 from noria.network.config import TransportConfig
-from noria.network.errors import RequestRefused
-from noria.network.transport import Transport
+from noria.network.errors import Refusal, RequestRefused
+from noria.network.transport import Request, Transport
 from noria.primitives.addresses import checksum_address
-from noria.primitives.releases import OLDEST_PEER, PEER_TOO_OLD
 from tests.hosting.chain import OWNER, PRICE, STRANGER
 from tests.hosting.client.background_mining import while_mining
 from tests.hosting.cluster import QUICK, hosting_cluster
 from tests.hosting.list_app import HEAD, list_app, post
 from tests.network.memory import MemoryTransport
+from tests.releases import NEW_AGENT, OLD_AGENT, OWN_AGENT, UPDATE_THERE
 
-OLD = "noria/v0.6.0.dev0/linux/python3.11.2"
-PREVIOUS = f"noria/v{OLDEST_PEER}.0.dev0/linux/python3.11.2"
 ROOT = bytes(32)
 A, B, C, D = MINERS = [bytes([number]) * 20 for number in range(1, 5)]
 STATUS = wire.Call("notes", wire.GetStatus())
@@ -46,7 +44,7 @@ def agents(monkeypatch):
     announced, peers = {}, MemoryTransport.peers
 
     def with_agents(transport):
-        return [replace(each, agent=announced.get(each.peer, PREVIOUS)) for each in peers(transport)]
+        return [replace(each, agent=announced.get(each.peer, OWN_AGENT)) for each in peers(transport)]
 
     monkeypatch.setattr(MemoryTransport, "peers", with_agents)
     return announced
@@ -70,22 +68,22 @@ async def test_even_the_first_call_on_a_real_connection_is_not_sent():
             config = TransportConfig("test", agent, protocols=(protocol,), listen=listen, peers_wanted=0)
             return await stack.enter_async_context(await Transport.start(secrets.token_bytes(32), config))
 
-        host = await start(OLD)
+        host = await start(OLD_AGENT)
         contact = AsyncMock(return_value=MinerContact(host.peer_id, tuple(host.addresses)))
         links = Links(Mock(genesis_root=ROOT, contact=contact), await start("owner"))
-        with pytest.raises(HostNotReached, match=f"0x{A.hex()} {PEER_TOO_OLD}"):
+        with pytest.raises(HostNotReached, match=f"0x{A.hex()} {UPDATE_THERE}"):
             await links.call(A, STATUS)
 
 
-@pytest.mark.parametrize("agent", ["", "other/v0.1", PREVIOUS], ids=["silent", "unknown", "previous"])
-async def test_a_host_is_called_unless_it_is_known_to_be_old(agent, monkeypatch):
-    monkeypatch.setattr(links_module, "IDENTIFY_SECONDS", 0)
+@pytest.mark.parametrize("agent", ["", "other/v0.1", OWN_AGENT], ids=["silent", "unknown", "same"])
+async def test_a_host_is_called_unless_it_is_known_to_have_another_release(agent, monkeypatch):
+    monkeypatch.setattr(releases, "AGENT_SECONDS", 0)
     assert await links_to({A: agent}, b"answer").call(A, STATUS) == b"answer"
 
 
 async def test_named_miners_lose_the_old_ones_but_not_the_absent_ones(monkeypatch):
     monkeypatch.setattr("noria.hosting.client.hosted_app.Lease", Mock(return_value=AsyncMock()))
-    agents = {A: OLD, B: PREVIOUS, C: PREVIOUS}
+    agents = {A: OLD_AGENT, B: OWN_AGENT, C: OWN_AGENT}
     hosted = HostedApp(Mock(), links_to(agents), OWNER, "notes", (said := []).append)
     hosted.lease.quote.return_value = PRICE
     hosted.lock = AsyncMock()
@@ -93,24 +91,47 @@ async def test_named_miners_lose_the_old_ones_but_not_the_absent_ones(monkeypatc
 
     await hosted._open_lease(terms, None, None)
     assert hosted.lock.call_args.args[-1] == [B, C, D]
-    assert said[0] == f"warning: {checksum_address(A)} cannot host, because it {PEER_TOO_OLD}"
+    assert said[0] == f"warning: {checksum_address(A)} cannot host, because it {UPDATE_THERE}"
     assert await hosted._miners_for_restore(terms, Mock(), None) == [B, C, D]
 
-    hosted.links = links_to(agents | {D: OLD})
+    hosted.links = links_to(agents | {D: OLD_AGENT})
     with pytest.raises(LeaseError, match="only 2 of the named miners can host, so nothing was paid"):
         await hosted._open_lease(terms, None, None)
     hosted.lock.assert_awaited_once()
 
 
+async def test_no_deposit_is_locked_if_too_few_of_all_hosts_have_the_owners_release(monkeypatch):
+    monkeypatch.setattr("noria.hosting.client.hosted_app.Lease", Mock(return_value=AsyncMock()))
+    offers = AsyncMock(return_value=dict.fromkeys(MINERS, PRICE))
+    monkeypatch.setattr("noria.hosting.client.hosted_app.read_offers", offers)
+    links = links_to({A: OLD_AGENT, B: NEW_AGENT, C: OWN_AGENT})
+    hosted = HostedApp(Mock(), links, OWNER, "notes", (said := []).append)
+    hosted.lock = AsyncMock()
+    with pytest.raises(LeaseError, match="only 2 of the miners can host, so nothing was paid"):
+        await hosted._open_lease(Terms("50 NOR"), None, None)
+    assert [line.split()[1] for line in said] == [checksum_address(A), checksum_address(B)]
+    hosted.lock.assert_not_awaited()
+
+
+@pytest.mark.parametrize("agent", ["noria-requester", OLD_AGENT, NEW_AGENT])
+async def test_a_host_serves_no_caller_of_another_release(agent):
+    links = links_to({A: agent, B: OWN_AGENT})
+    links.serve(AsyncMock(return_value=b"answer"))
+    protocol, answer = links.transport.serve.call_args.args
+    assert await answer(Request(protocol, B.hex(), b"")) == b"answer"
+    with pytest.raises(Refusal, match="the host runs Noria"):
+        await answer(Request(protocol, A.hex(), b""))
+
+
 async def test_a_service_is_not_opened_on_an_old_member(monkeypatch):
     monkeypatch.setattr(consent, "read_members", AsyncMock(return_value=MINERS))
     monkeypatch.setattr(consent, "read_offers", AsyncMock(return_value=dict.fromkeys(MINERS, PRICE)))
-    links = links_to(dict.fromkeys(MINERS, PREVIOUS) | {A: OLD}, wire.encode(Consent()))
+    links = links_to(dict.fromkeys(MINERS, OWN_AGENT) | {A: OLD_AGENT}, wire.encode(Consent()))
     hosts, settings = ServiceHosts(links, OWNER, "dash"), ServiceSettings(("serve",), "3.12")
 
     assert await consent.consenting(hosts, settings, (), (), (said := []).append) == [B, C, D]
-    assert said == [f"warning: {checksum_address(A)} cannot host, because it {PEER_TOO_OLD}"]
-    with pytest.raises(consent.NoHosts, match=f"nothing was paid.*{A.hex()} {PEER_TOO_OLD}"):
+    assert said == [f"warning: {checksum_address(A)} cannot host, because it {UPDATE_THERE}"]
+    with pytest.raises(consent.NoHosts, match=f"nothing was paid.*{A.hex()} {UPDATE_THERE}"):
         await consent.consenting(hosts, settings, (), [A, B, C], pytest.fail)
 
 
@@ -119,7 +140,7 @@ async def test_the_others_drop_an_old_host_and_take_it_back_after_its_update(tmp
     async with hosting_cluster(tmp_path, timing=replace(QUICK, vacancy=600)) as cluster:
         chain = cluster.chain
         old = next(iter(chain.miners))
-        agents[cluster.peer(old)] = OLD
+        agents[cluster.peer(old)] = OLD_AGENT
         await chain.open()
         await cluster.until(lambda: len(cluster.members()) == 2)
         assert old not in cluster.members()
@@ -128,9 +149,9 @@ async def test_the_others_drop_an_old_host_and_take_it_back_after_its_update(tmp
         assert (await cluster.visit(leader, post(1))).data == HEAD + b"0001"
         assert cluster.replica(old).payable is None
         app = await chain.app()
-        assert PEER_TOO_OLD in (await read_status(cluster.links(), app)).hosts[old].problem
+        assert UPDATE_THERE in (await read_status(cluster.links(), app)).hosts[old].problem
         note = wire.Replicate(wire.encode(Note(app.term.hash, 0.0)))
-        with pytest.raises(RequestRefused, match="its seated hosts"):
+        with pytest.raises(RequestRefused, match=r"its seated hosts|old-version"):
             await cluster.ask(leader, note, key=chain.miners[old])
 
         agents.clear()
@@ -142,7 +163,7 @@ async def test_two_old_first_hosts_cause_a_new_draw_although_they_have_signed(tm
     async with hosting_cluster(tmp_path, 6) as cluster:
         chain = cluster.chain
         first = await cluster.open()
-        agents.update({cluster.peer(host): OLD for host in first[:2]})
+        agents.update({cluster.peer(host): OLD_AGENT for host in first[:2]})
         await chain.send(STRANGER, chain.change_call(await chain.app(), first[:2]))
         is_alive = first_version._is_alive
         monkeypatch.setattr(
@@ -152,4 +173,4 @@ async def test_two_old_first_hosts_cause_a_new_draw_although_they_have_signed(tm
         await while_mining(chain, first_version.replace_dead_hosts(lease, cluster.links(), said.append))
 
         assert set((await chain.app()).hosts).isdisjoint(first)
-        assert [PEER_TOO_OLD in line for line in said] == [True, True, False]
+        assert [UPDATE_THERE in line for line in said] == [True, True, False]

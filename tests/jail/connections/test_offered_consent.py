@@ -28,10 +28,9 @@ def search_of(monkeypatch):
 
         monkeypatch.setattr(Connection, "ask", ask)
         access = SimpleNamespace(genesis_root=bytes(32), contact=found)
-        return NativeSearch(access, SimpleNamespace(peer_id="me", peers=list), key_of(1), connect)
+        return NativeSearch(access, SimpleNamespace(peer_id="me"), key_of(1), connect)
 
-    monkeypatch.setattr(Connection, "connect", found)
-    monkeypatch.setattr(Connection, "agent", "noria/v0.8.0")
+    monkeypatch.setattr(Connection, "connect_for_work", found)
     return make
 
 

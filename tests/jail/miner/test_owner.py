@@ -139,10 +139,10 @@ async def test_a_drain_starts_nothing_and_waits_until_the_last_result_is_fetched
     assert await work(world) == {1: (0, 1, 1)}
 
 
-async def test_a_node_that_cannot_read_the_owners_request_is_named_as_too_old():
+async def test_a_node_that_cannot_read_the_owners_request_is_named_as_another_release():
     connection = AsyncMock()
     connection.ask.side_effect = MinerRefused("malformed", "unknown request")
-    with pytest.raises(OperationError, match=r"node runs a Noria older than .*: update"):
+    with pytest.raises(OperationError, match="node runs another release"):
         await OwnerLink(None, MINER, connection, OWNER).drain(DRAIN_SECONDS)
 
 

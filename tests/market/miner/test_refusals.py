@@ -14,6 +14,7 @@ from noria.market.messages import (
     MESSAGE_BYTES_MAX,
     UNIT_NUMBERS_MAX,
     UNITS_MAX,
+    VERSION,
     Ask,
     BlobPart,
     BytesPart,
@@ -41,7 +42,7 @@ from tests.work.modules import turns
 async def test_any_peer_may_request_a_quote(miner: Miner) -> None:
     quote = await miner.ask(Ask(), "stranger")
     assert isinstance(quote, Quote)
-    assert (quote.version, quote.miner, quote.ask_price) == (1, MINER.address, str(PRICE))
+    assert (quote.version, quote.miner, quote.ask_price) == (VERSION, MINER.address, str(PRICE))
     assert (quote.workers, quote.running, quote.queued) == (1, 0, 0)
 
 
@@ -52,7 +53,7 @@ async def test_a_miner_that_has_stopped_at_an_upgrade_offers_no_worker(miner: Mi
 
 async def test_a_hello_is_refused_by_name(miner: Miner, echo: ProgramId, spin: ProgramId) -> None:
     requester = Requester(miner, echo)
-    assert await declined(requester.hello(version=2)) == "old-version"
+    assert await declined(requester.hello(version=VERSION + 1)) == "old-version"
     assert await declined(requester.hello()) == "unknown-job"
     miner.chain.open(program=echo)
     assert await declined(requester.hello(program=spin)) == "wrong-terms"
@@ -63,7 +64,7 @@ async def test_a_hello_is_refused_by_name(miner: Miner, echo: ProgramId, spin: P
     # A session signature is valid only for the peer that it names.
     good = await requester.hello()
     assert good.known == []
-    signed_for_boss = Hello(1, 1, 0, echo, b"details", bytes(65))
+    signed_for_boss = Hello(VERSION, 1, 0, echo, b"details", bytes(65))
     with pytest.raises(Declined, match="wrong-signature"):
         await miner.ask(signed_for_boss, "boss")
     assert (

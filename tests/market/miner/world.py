@@ -19,6 +19,7 @@ from noria.bindings.typed_data import (
 )
 from noria.chain.certificates.work_archive import WorkArchive
 from noria.market.messages import (
+    VERSION,
     Allow,
     Approval,
     BatchOffer,
@@ -217,7 +218,7 @@ class Requester:
 
     async def hello(self, **changes: Any) -> Welcome:
         signature = sign_session(self.key, self.miner.domain, self.job, self.k, self.peer)
-        hello = Hello(1, self.job, self.k, self.program, b"details", signature)
+        hello = Hello(VERSION, self.job, self.k, self.program, b"details", signature)
         answer = await self.miner.ask(_changed(hello, changes), self.peer)
         assert isinstance(answer, Welcome)
         return answer

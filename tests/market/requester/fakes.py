@@ -23,7 +23,6 @@ from noria.market.messages import (
     NO_ROOM,
     PIECE_BYTES_MAX,
     VERSION,
-    WELCOME_VERSION,
     Approval,
     Ask,
     BatchOffer,
@@ -73,6 +72,7 @@ from noria.work.units.batches import build_batch
 from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.units.receipts import Receipt, Status, WeightRules
 from noria.work.workers import Outcome, ProgramSource
+from tests.releases import OWN
 from tests.work.files.folders import raw_output
 
 PROGRAM = program_id(b"a program")
@@ -83,8 +83,6 @@ RULES = ClaimRules(WeightRules(UNIT_FUEL_MAX, 256 << 10), pinned=True, public=Tr
 PRICE = 1_000_000
 HEAVY_FUEL = 450_000_000
 PROTOCOL = "/noria/test/work/1"
-TODAY, TOO_OLD = "0.8.0", "0.6.0"
-WELCOME_VERSIONS = {TODAY: WELCOME_VERSION, TOO_OLD: 2}
 
 
 def truth(data: bytes, fuel_limit: int, files: bytes | None = None) -> Outcome:
@@ -168,9 +166,9 @@ class Entry:
 
 
 class FakeMiner:
-    """One miner's node with all its assignments. It answers a job's requests as its `release` does."""
+    """One miner's node with all its assignments. Its agent string names its `release`."""
 
-    release = TODAY
+    release = OWN
 
     def __init__(self, number: int, behaviour: Behaviour | None = None, release: str = "") -> None:
         self.release = release or self.release
@@ -311,7 +309,6 @@ class FakeAssignment:
         behaviour = self.miner.behaviour
         known = sorted({*self.units, *self.results})
         return Welcome(
-            WELCOME_VERSIONS[self.miner.release],
             self.miner.address,
             behaviour.workers,
             behaviour.window,

@@ -28,6 +28,7 @@ from noria.consensus.votes.messages import Checkpoint, SignedVote, Vote, encode_
 from noria.consensus.wire import InvalidMessage
 from noria.execution.accounts import dev_accounts
 from noria.market.messages import (
+    VERSION,
     Allow,
     Approval,
     Ask,
@@ -421,7 +422,7 @@ class Forge:
     def hello(self, job: int, k: int, peer: str) -> bytes:
         """The handshake in which a peer proves that it has a job's key."""
         signature = sign_session(SESSION, DOMAIN, job, k, peer)
-        return encode_message(Hello(1, job, k, program_id(ECHO), b"details", signature))
+        return encode_message(Hello(VERSION, job, k, program_id(ECHO), b"details", signature))
 
     def work(self, chance: random.Random, peer: str, job: int = 1) -> bytes:
         """A well-formed message from a requester that has jobs."""

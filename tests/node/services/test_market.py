@@ -20,6 +20,7 @@ from noria.execution.accounts import dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import JOB_MARKET, MINER_REGISTRY
 from noria.market.messages import (
+    VERSION,
     Allow,
     Approval,
     BytesPart,
@@ -69,7 +70,7 @@ class Client:
         self.peer = await self.transport.dial(contact.addresses[0])
         assert self.peer == contact.peer
         signature = sign_session(self.session, self.domain, self.job, self.k, self.transport.peer_id)
-        hello = Hello(1, self.job, self.k, module().id, b"test", signature)
+        hello = Hello(VERSION, self.job, self.k, module().id, b"test", signature)
         async with asyncio.timeout(60):
             while True:
                 try:

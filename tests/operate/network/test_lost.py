@@ -56,7 +56,7 @@ def node(tmp_path, monkeypatch):
         ([AWAY, OTHER], {}, "still runs"),
         ([AWAY], {"stall": {"awaited": [{"miner": checksum_address(AWAY), "running": True}]}}, "still runs"),
         ([OWN], {}, "is this machine"),
-        ([AWAY], {"version": "noria/v0.6.0.dev0/linux"}, "older than .*network down"),
+        ([AWAY], {"version": "noria/v0.6.0.dev0/linux"}, "another release .*network upgrade"),
     ],
 )
 def test_a_refusal_declares_nothing(node, miners, changes, words):

@@ -1,6 +1,5 @@
 """Which members `noria job submit` refuses by their offers."""
 
-from importlib.metadata import version
 from types import SimpleNamespace
 
 import pytest
@@ -8,7 +7,7 @@ import pytest
 from noria.market.messages import Scripts
 from noria.operate.submitted.hosts import ScriptNeeds, lack_of
 
-FITTING = {"free": 1, "version": version("noria"), "uptime_percent": 9, "memory_bytes": 8, "storage_bytes": 8}
+FITTING = {"free": 1, "uptime_percent": 9, "memory_bytes": 8, "storage_bytes": 8}
 
 
 def lack(**changes: object) -> str:
@@ -20,7 +19,6 @@ def lack(**changes: object) -> str:
     ("changes", "remedy"),
     [
         ({"free": 0}, "--native-scripts"),
-        ({"version": "9.0.0"}, "update"),
         ({"memory_bytes": 7}, "--memory"),
         ({"storage_bytes": 7}, ".gitignore"),
     ],

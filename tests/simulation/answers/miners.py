@@ -10,7 +10,7 @@ from noria.inference.engine.formats import RECORD, VERDICT, Kind, Request, decod
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.streaming.assignment import StreamingAssignment
 from noria.inference.streaming.unit_stream import UnitStream
-from noria.market.messages import WELCOME_VERSION, Partial, Welcome
+from noria.market.messages import Partial, Welcome
 from noria.primitives.hashes import blake3
 from noria.work.units.receipts import Status
 from tests.simulation.answers.steps import Habit
@@ -79,7 +79,7 @@ class FakeMiner:
                 await self.channel.has_orders.wait()
 
     def _greet(self) -> None:
-        welcome = Welcome(WELCOME_VERSION, self.address, self._workers, 0, 0, "0", "0", [])
+        welcome = Welcome(self.address, self._workers, 0, 0, "0", "0", [])
         self.channel.on_welcome(welcome)
 
     async def _work_honestly(self, number: int, unit: UnitStream) -> None:

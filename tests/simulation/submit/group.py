@@ -7,7 +7,6 @@ from collections.abc import Callable, Coroutine, Iterator, MutableMapping
 from concurrent.futures import CancelledError, Future
 from dataclasses import replace
 from functools import partial
-from importlib.metadata import version
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -83,14 +82,7 @@ class _ClientView(ChainView, _Closing):
 
 
 class _ClientTransport(SimulatedTransport, _Closing):
-    """Its peers name their release, because only a recent miner is shown a grant."""
-
-    agent = f"noria/v{version('noria')}/linux"
-
-    def _describe(self, peer: str) -> SimpleNamespace:
-        described = super()._describe(peer)
-        described.agent = self.agent
-        return described
+    pass
 
 
 class _Submission(Submission):

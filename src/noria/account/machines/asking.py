@@ -14,7 +14,6 @@ from noria.market.requester.errors import plain_text
 from noria.market.requester.transport import requester_transport
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
 ASK_SECONDS: Final = 8.0
@@ -47,6 +46,6 @@ async def _ask(
     except (TimeoutError, NotReachable):
         return "it does not answer"
     except MinerRefused as refusal:
-        return f"it {PEER_TOO_OLD}" if refusal.name == "malformed" else plain_text(str(refusal))
+        return "it runs another release of Noria" if refusal.name == "malformed" else plain_text(str(refusal))
     except (ChainAccessError, MalformedWorkMessage) as error:
         return plain_text(str(error))

@@ -25,7 +25,7 @@ from noria.account.providers.local_network import (
 from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.account.providers.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
 from noria.bindings.access import ChainAccessError, TrailingAccess
-from noria.primitives.releases import PEER_TOO_OLD, is_too_old
+from noria.primitives.releases import release_problem
 from noria.primitives.times import DAY_SECONDS, format_duration
 from noria.primitives.voice import LOGGER
 
@@ -113,7 +113,7 @@ async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAcces
         access = RpcAccess(*network.urls, genesis_root=None if group is None else group.genesis_root)
         try:
             await access.start()
-            await warn_of_old_node(access, warn)
+            await warn_of_other_release(access, warn)
             if group is not None:
                 # On a public network, the nodes that one reports are strangers'.
                 if group.public is None:
@@ -176,13 +176,13 @@ def _is_local(url: str) -> bool:
         return host == "localhost"
 
 
-async def warn_of_old_node(access: RpcAccess, warn: Callable[[str], None]) -> None:
-    """Warn if a node says that its Noria is too old to work with this one."""
+async def warn_of_other_release(access: RpcAccess, warn: Callable[[str], None]) -> None:
+    """Warn if a node says that it runs another release of Noria."""
     with suppress(ChainAccessError, TimeoutError):
         async with asyncio.timeout(ADVISORY_SECONDS):
             version = await access.ask("web3_clientVersion", kind=str)
-        if is_too_old(version):
-            warn(f"the node at {access.url} {PEER_TOO_OLD}")
+        if problem := release_problem(version):
+            warn(f"the node at {access.url} {problem}")
 
 
 async def _warn_of_local_network(group: GroupNetwork, warn: Callable[[str], None]) -> None:

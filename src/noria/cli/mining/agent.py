@@ -62,8 +62,8 @@ def agent(
 ) -> None:
     """Lend this machine to a miner.
 
-    An agent needs no key, bond, chain or open port: only a ticket, and a Noria that is at most one release
-    from the miner's. After Ctrl-C or SIGTERM it returns its unfinished units, which then run elsewhere.
+    An agent needs no key, bond, chain or open port: only a ticket, and the miner's release of Noria. After
+    Ctrl-C or SIGTERM it returns its unfinished units, which then run elsewhere.
     """
     from noria.operate.servers.agent import AgentSettings, serve_agent
 

@@ -48,9 +48,13 @@ class DrainOptions:
 
 
 class StopGuard:
-    """The `noria.operate.network.stopping.BeforeStop` of a command. It names the work, and drains or asks."""
+    """The `noria.operate.network.stopping.BeforeStop` of a command. It names the work, and drains or asks.
 
-    def __init__(self, options: DrainOptions, *, is_sure: bool) -> None:
+    If the command `restarts` the nodes, it also refuses an update for which it is too early.
+    """
+
+    def __init__(self, options: DrainOptions, *, is_sure: bool, restarts: bool = True) -> None:
+        self._restarts = restarts
         self._options = options
         self._is_sure = is_sure
         self._has_told = False
@@ -67,10 +71,13 @@ class StopGuard:
         """Return whether the command has waited, or raise `OperationError` if the nodes must run on."""
         if not miners:
             return False
+        self._check_update(miners)
         is_busy = not self._has_told and asyncio.run(_name_work(miners))
         self._has_told = True
         if self._options.drain:
             self._drain(miners)
+            # A drain can take hours, in which somebody may have submitted a script.
+            self._check_update(miners)
             return True
         if not is_busy:
             return False
@@ -79,6 +86,12 @@ class StopGuard:
             return False
         asyncio.run(confirm("End them?", yes=False))
         return True
+
+    def _check_update(self, miners: Sequence[Path]) -> None:
+        from noria.operate.network.upgrade.scripts import refuse_while_scripts_run
+
+        for path in miners if self._restarts else ():
+            asyncio.run(refuse_while_scripts_run(path))
 
     def _drain(self, paths: Sequence[Path]) -> None:
         from noria.operate.miner.draining import drain, resting

@@ -100,9 +100,9 @@ async def _ask(access: RequesterAccess, transport: Transport, terms: MinerTerms)
         if contact is None or not (contact.addresses or contact.relays):
             return Offer(terms, None, "address unknown")
         connection = Connection(transport, work_protocol(access.genesis_root).name)
-        await connection.connect(contact)
+        await connection.connect_for_work(terms.miner, contact)
         async with asyncio.timeout(QUOTE_SECONDS):
-            quote = await connection.ask_offer(terms.miner, Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
+            quote = await connection.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
     except TimeoutError:
         return Offer(terms, None, f"no answer within {QUOTE_SECONDS:g} s")
     except (ChainAccessError, NotReachable, MinerRefused, MalformedWorkMessage) as error:

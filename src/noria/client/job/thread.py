@@ -30,7 +30,7 @@ from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.job.exceeded_workers import note_exceeded_workers
 from noria.client.job.guard import guarded
 from noria.client.job.loop import JobLoop
-from noria.client.job.miner_choice import with_choice
+from noria.client.job.miner_choice import with_choice, without_other_releases
 from noria.client.job.receipt_updates import finish_updates
 from noria.client.job.runtime_download import obtain_runtime, obtain_science
 from noria.client.job.settings import JobThreadSettings
@@ -400,6 +400,7 @@ class JobThread:
             config = await hire_enclaves(connected, config, search, settings.rule, self.job_key, banned)
             self.custody = config.custody
         config = await with_choice(connected, config, settings, has_wages=self.has_wages)
+        config = await without_other_releases(connected, transport, config)
         self.is_lot = config.choose == "lot"
         chain = connected.job_contract(self.wallet)
         if self._lingering is not None:

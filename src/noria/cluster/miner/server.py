@@ -42,8 +42,8 @@ from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.places import FleetMember, WorkLease
 from noria.cluster.miner.work import AttemptFailed, AttemptInterrupted, MemberFaulty
 from noria.cluster.tickets import TicketRefused, TicketStore, TicketsUnavailable, TicketUsed
-from noria.cluster.versions import objection_to
 from noria.jail.restarts import INTERRUPTED
+from noria.primitives.releases import release_refusal
 from noria.primitives.text import mask_unprintable
 
 NOTE_CHARACTERS_MAX: Final = 150
@@ -106,9 +106,9 @@ class FleetServer:
         return place in self._placement
 
     async def _join(self, peer: str, request: Join) -> Answer:
-        # This comes first, so that an agent can try another version with a ticket that admits it only once.
-        if objection := objection_to(request.version):
-            return Refused(objection)
+        # This comes first, so that a ticket which admits only once is still unused after the agent's update.
+        if refusal := release_refusal(request.version, "miner"):
+            return Refused(refusal)
         try:
             grant = await asyncio.to_thread(self._tickets.admit, request.secret, peer)
         except TicketUsed as error:

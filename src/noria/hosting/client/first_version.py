@@ -18,7 +18,6 @@ from noria.hosting.client.owner import PAUSE_SECONDS, Owner
 from noria.hosting.hub.views import App, read_offers
 from noria.hosting.links import Links
 from noria.primitives.addresses import checksum_address
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
 
@@ -47,10 +46,11 @@ async def is_local(access: RequesterAccess) -> bool:
     return genesis is not None and decode_bytes(genesis.extraData) in LOCAL_KINDS
 
 
-def warn_of_old_hosts(links: Links, miners: Iterable[Address], say: Say) -> None:
-    """Name those of the miners that earlier calls have shown to be too old."""
-    for miner in filter(links.is_too_old, miners):
-        say(f"warning: {checksum_address(miner)} cannot host, because it {PEER_TOO_OLD}")
+def warn_of_other_releases(links: Links, miners: Iterable[Address], say: Say) -> None:
+    """Name those of the miners that earlier calls have shown to run another release."""
+    for miner in miners:
+        if problem := links.release_problem(miner):
+            say(f"warning: {checksum_address(miner)} cannot host, because it {problem}")
 
 
 async def replace_dead_hosts(lease: Lease, links: Links, say: Say) -> None:
@@ -64,17 +64,17 @@ async def replace_dead_hosts(lease: Lease, links: Links, say: Say) -> None:
         owner = Owner(links, app)
         if await _is_alive(owner, QUIET_SECONDS) or not await _has_other_miners(lease, app):
             return
-        # Two old hosts work with each other, and would be paid while nobody reaches them.
-        are_old = sum(map(links.is_too_old, app.hosts)) > 1
-        if not are_old:
+        # Two hosts of another release work with each other, and would be paid while nobody reaches them.
+        are_foreign = sum(bool(links.release_problem(host)) for host in app.hosts) > 1
+        if not are_foreign:
             say(f"waiting up to {format_duration(SILENCE_SECONDS)} for two hosts to answer")
             if await _is_alive(owner, SILENCE_SECONDS):
                 return
         latest = await lease.read()
-        if (latest.term.number or latest.has_paid) and not are_old:
+        if (latest.term.number or latest.has_paid) and not are_foreign:
             return  # Two hosts have signed, so the fault is on this machine's side.
         if latest.lease == app.lease:
-            warn_of_old_hosts(links, app.hosts, say)
+            warn_of_other_releases(links, app.hosts, say)
             say("fewer than two hosts answer, so the application gets a new draw")
             await lease.reset(app, app.allowed)
 

@@ -21,7 +21,7 @@ from noria.hosting.client.first_version import (
     await_final_draw,
     is_local,
     replace_dead_hosts,
-    warn_of_old_hosts,
+    warn_of_other_releases,
 )
 from noria.hosting.client.gateways import address_of
 from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions, own_variables
@@ -38,9 +38,11 @@ from noria.hosting.client.visiting import open_links
 from noria.hosting.heads import SEATS
 from noria.hosting.http_messages import HttpError
 from noria.hosting.hub import money
-from noria.hosting.hub.views import App, State
+from noria.hosting.hub.views import App, State, read_offers
 from noria.hosting.links import HostNotReached, Links
 from noria.hosting.version import OPTIONS, SETTINGS, Read, Settings, Update
+from noria.market.requester.confidential.enclave_search import ASKED_AT_ONCE
+from noria.market.requester.lifecycle.named_miners import RELEASE_SECONDS
 from noria.market.requester.machine_names import machine_name
 from noria.network.config import ProtocolSpec
 from noria.primitives.addresses import checksum_address
@@ -415,27 +417,34 @@ class HostedApp:
     async def _report_only(self, warning: str) -> None:
         self.report(warning)
 
-    async def _without_old_miners(self, terms: Terms) -> Terms:
-        """Take the miners that are too old out of ``--hosts``. One that does not answer stays."""
+    async def _without_other_releases(self, terms: Terms) -> Terms:
+        """Name the miners of other releases, and take them out of ``--hosts``. A silent one stays.
+
+        Without that option, the contract may still draw such a miner, which then counts as a failed host.
+        """
 
         async def identify(miner: Address) -> None:
-            with suppress(HostNotReached):
-                await self.links.identify(miner)
+            with suppress(HostNotReached, TimeoutError):
+                async with asyncio.timeout(RELEASE_SECONDS):
+                    await self.links.identify(miner)
 
         named = terms.allowed()
-        await asyncio.gather(*map(identify, named))
-        warn_of_old_hosts(self.links, named, self.report)
-        kept = [checksum_address(each) for each in named if not self.links.is_too_old(each)]
-        if named and len(kept) < SEATS:
+        miners = named or list(await read_offers(self.access))
+        if len(miners) > ASKED_AT_ONCE:
+            return terms
+        await asyncio.gather(*map(identify, miners))
+        warn_of_other_releases(self.links, miners, self.report)
+        kept = [checksum_address(each) for each in miners if not self.links.release_problem(each)]
+        if len(kept) < min(SEATS, len(miners)):
             raise LeaseError(
-                f"only {len(kept)} of the named miners can host, so nothing was paid: have the others "
-                "updated, or name other miners with --hosts"
+                f"only {len(kept)} of the {'named ' if named else ''}miners can host, so nothing was paid: "
+                "give three miners and this machine one release, or name other miners with --hosts"
             )
         return replace(terms, miners=",".join(kept)) if named else terms
 
     async def _miners_for_restore(self, terms: Terms, old: App, backup: Backup) -> list[Address]:
         async def plan(terms: Terms) -> list[Address]:
-            terms = await self._without_old_miners(terms)
+            terms = await self._without_other_releases(terms)
             await self.lease.quote(old.price, terms.allowed())
             return terms.allowed()
 
@@ -448,7 +457,7 @@ class HostedApp:
         earlier = earlier_terms(self.name, ended, backup, self.report, is_native=False)
 
         async def plan(terms: Terms) -> tuple[int, int, int, list[Address]]:
-            terms = await self._without_old_miners(terms)
+            terms = await self._without_other_releases(terms)
             if earlier:
                 named = terms.allowed()
                 price = await self.lease.quote(terms.price_wei(), named)
@@ -531,7 +540,7 @@ class HostedApp:
                 f"{', '.join(hidden)}"
             )
         record = await self.lease.read()
-        warn_of_old_hosts(self.links, record.hosts, self.report)
+        warn_of_other_releases(self.links, record.hosts, self.report)
         hosts = len(confirmed.head.members)
         url = await address_of(self.access, record.name)
         return InstalledVersion(record, update.number, hosts, url, owner.uploaded, hidden)

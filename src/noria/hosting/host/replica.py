@@ -237,7 +237,7 @@ class Replica:
 
     def trusts(self, host: Address | None) -> bool:
         """Return whether this host exchanges notes and chunks with another. The rules see a partition."""
-        if host not in self.app.hosts or self._tools.links.is_too_old(host):
+        if host not in self.app.hosts or self._tools.links.release_problem(host):
             return False
         if host not in self._expelled_at or not self.is_service:
             return True

@@ -30,7 +30,7 @@ Invariants:
 - A new version starts only on data that has a confirmed copy.
 - A gateway is not trusted. The leader itself checks the ticket of each channel.
 - The hosts are named members of a group. Nothing verifies their work, and they can read all data.
-- Hosts and owners of the previous release may take part, so messages only gain fields at their end.
+- Only the hosts, gateways and owners of one release exchange messages, but stored data has no such limit.
 
 The host's and the gateway's parts run on their process's event loop, and the owner's on that of its command.
 Scans, installations and jails use further threads. ``docs/protocol/hosting.md`` has the rules.

@@ -19,15 +19,14 @@ from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
     MinerRefused,
-    MinerTooOld,
     NotReachable,
+    OtherRelease,
     WorkTransport,
 )
 from noria.market.requester.confidential.enclave_search import ASKED_MAX
 from noria.market.requester.errors import NoMiners, plain_text
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.network.peers import PeerId
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 from noria.primitives.voice import Once
 from noria.work.units.ids import ProgramId
@@ -161,14 +160,12 @@ class ModelSearch:
             return _NoModelOffer("no longer registered")
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
         try:
-            await connection.connect(contact)
-            answer = await connection.ask_offer(
-                miner, self._request, ModelList, timeout_seconds=ANSWER_SECONDS
-            )
+            await connection.connect_for_work(miner, contact)
+            answer = await connection.ask(self._request, ModelList, timeout_seconds=ANSWER_SECONDS)
         except (MinerRefused, MalformedWorkMessage):
             return WITHOUT_MODEL
-        except MinerTooOld:
-            return _NoModelOffer(f"with a node that {PEER_TOO_OLD}")
+        except OtherRelease as other:
+            return _NoModelOffer(f"with a node that {other.problem}")
         except NotReachable:
             return _NoModelOffer("unreachable")
         peer = PeerId(contact.peer)

@@ -7,7 +7,6 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from importlib.metadata import version
 from math import inf
 from pathlib import Path
 from typing import Final
@@ -110,7 +109,6 @@ class Drivers:
         self._drivers: dict[tuple[bytes, str], Driver] = {}
         self._requests = ScriptRequests(self._drivers, machine.settings.storage_bytes)
         self._uptime = Uptime(host.folder / "uptime.json")
-        self._version = ""
         self._tasks = BackgroundTasks("drivers")
         machine.storage.lasting_bytes = self._lasting_bytes
 
@@ -125,7 +123,6 @@ class Drivers:
     def _load(self) -> list[StoredDriver]:
         self._host.folder.mkdir(0o700, parents=True, exist_ok=True)
         if self._host.places:
-            self._version = version("noria")
             own_entries()
         return list(stored_drivers(self._host.folder))
 
@@ -180,7 +177,7 @@ class Drivers:
         share_bytes = self._next_share_bytes
         free = self._free_places if share_bytes >= SHARE_BYTES_MIN else 0
         percent, hours = self._uptime.measure()
-        return Scripts(free, self._version, percent, hours, self._free_memory_bytes, share_bytes)
+        return Scripts(free, percent, hours, self._free_memory_bytes, share_bytes)
 
     # ------------------------------------------------------------ orders
 

@@ -34,7 +34,7 @@ class Objection(Enum):
 
     NO_ENCLAVE = "has no enclave", "have no enclave"
     UNREACHABLE = "does not answer", "do not answer"
-    TOO_OLD = "runs an old Noria", "run an old Noria"
+    OTHER_RELEASE = "runs another release", "run another release"
     NOT_ELIGIBLE = "cannot be hired", "cannot be hired"
     NOT_ASKED = "was not asked", "were not asked"
     BANNED = "is banned", "are banned"

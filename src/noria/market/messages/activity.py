@@ -1,6 +1,8 @@
 """Messages about who runs what on a machine, and its owner's orders.
 
-Unlike a job's messages, these pass between releases while a group updates one machine after another.
+These are the only work messages that cross releases: a newly installed Noria sends them to the running nodes
+of the previous one, to drain a node and to learn what must finish before its restart. If their form changes,
+a group can update only after it has stopped.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from noria.bindings.typed_data import signer_of
-from noria.market.messages.fields import PIECE_BYTES_MAX, Count, Hash, Message, Miner, Name, Reason, Signed
+from noria.market.messages.fields import PIECE_BYTES_MAX, Count, Hash, Message, Miner, Reason, Signed
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 
@@ -83,8 +83,6 @@ class Scripts(Message, frozen=True):
     ----------
     free
         The number of further drivers that it takes now.
-    version
-        The version of its Noria, such as ``0.8.0``.
     uptime_percent, observed_hours
         By its own word, how much of the recent time it has been on, and how long that time is.
     memory_bytes, storage_bytes
@@ -92,7 +90,6 @@ class Scripts(Message, frozen=True):
     """
 
     free: Count
-    version: Name
     uptime_percent: Annotated[int, Meta(ge=0, le=100)]
     observed_hours: Count = 0
     memory_bytes: Count = 0

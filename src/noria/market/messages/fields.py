@@ -10,10 +10,11 @@ from msgspec import Meta
 from noria.primitives.errors import Error
 from noria.work.units.ids import program_id
 
-VERSION: Final = 1
-"""The version in a `Hello` and a `Quote`. A miner rejects a `Hello` with another, and reports its own."""
-WELCOME_VERSION: Final = 4
-"""The `Welcome.version` of this release. Each release raises it by one, so clients can tell miners apart."""
+VERSION: Final = 2
+"""The version in a `Hello` and a `Quote`. A miner rejects a `Hello` with another, and reports its own.
+
+Raise it in each release. It keeps two releases apart even if their agent strings have not arrived.
+"""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 PIECE_BYTES_MAX: Final = 1 << 20

@@ -40,8 +40,6 @@ class Welcome(Message, frozen=True, tag="welcome"):
 
     Attributes
     ----------
-    version
-        The `WELCOME_VERSION` of the miner's release.
     miner
         Address of the miner's account, which receives payment.
     workers
@@ -56,7 +54,6 @@ class Welcome(Message, frozen=True, tag="welcome"):
         Units that are in flight or unacknowledged. The requester does not need to order these again.
     """
 
-    version: Count
     miner: Miner
     workers: Count
     window: Count

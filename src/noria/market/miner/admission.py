@@ -31,6 +31,7 @@ from noria.market.messages import (
 )
 from noria.market.miner.terms import HeldVoucher
 from noria.network.errors import Refusal
+from noria.network.releases import OTHER_RELEASE
 from noria.primitives.hashes import blake3
 from noria.primitives.types import FUEL_MAX, Address, Signature
 
@@ -52,7 +53,7 @@ class Declined(Refusal):
 def check_version(hello: Hello) -> None:
     """Raise `Declined` (``old-version``) if the peer uses a different protocol version."""
     if hello.version != VERSION:
-        raise Declined("old-version", f"this miner speaks version {VERSION}, not {hello.version}")
+        raise Declined(OTHER_RELEASE, f"this miner speaks version {VERSION}, not {hello.version}")
 
 
 def check_assignment(

@@ -24,7 +24,6 @@ from noria.market.messages import (
     RUNTIME_KIND,
     RUNTIME_REFUSED,
     VERSION,
-    WELCOME_VERSION,
     Allow,
     Ask,
     AskActivity,
@@ -85,6 +84,7 @@ from noria.market.miner.storage.order_inputs import OrderInputs
 from noria.market.miner.tails import LogTailServer
 from noria.market.miner.terms import agreement_hash
 from noria.network.peers import PeerId
+from noria.network.releases import refuse_other_release
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.types import Hash32
 from noria.work.units.ids import ProgramId
@@ -107,7 +107,7 @@ class WorkRequestHandler:
     Parameters
     ----------
     transport
-        Used to penalise peers that send malformed messages.
+        Used to learn a peer's release, and to penalise peers that send malformed messages.
 
     Attributes
     ----------
@@ -154,13 +154,16 @@ class WorkRequestHandler:
 
         Raises
         ------
-        Declined
+        Refusal
             If the miner refuses the request. The message starts with the rejection name.
         """
         if self._stopped:
             raise Declined("not-mining", SHUTTING_DOWN)
         try:
             message = decode_request(request.data)
+            # A session has begun with a checked `Hello`, and any release may ask who runs what.
+            if not isinstance(message, SessionRequest | AskActivity):
+                await refuse_other_release(self._transport, request.peer, "miner")
             if not isinstance(message, Deflated):
                 return await self._answer(message, request)
             # Only a job's requester may make this miner unpack anything.
@@ -168,6 +171,8 @@ class WorkRequestHandler:
             unpacked = decode_request(await asyncio.to_thread(inflate, message.data))
             answer = await self._answer(unpacked, request)
         except MalformedWorkMessage as error:
+            # Another release has other messages, which is no misbehaviour.
+            await refuse_other_release(self._transport, request.peer, "miner")
             self._transport.score(request.peer, MALFORMED_PENALTY, "a malformed work message")
             raise Declined("malformed", str(error)) from None
         deflated = await asyncio.to_thread(deflate_if_smaller, answer)
@@ -386,7 +391,6 @@ class WorkRequestHandler:
             assignment.keys = AdmittedKeys()
         assignment.set_peer(peer)
         return Welcome(
-            version=WELCOME_VERSION,
             miner=self._signer.key.address,
             workers=workers,
             window=WINDOW if is_confidential else assignment.window,

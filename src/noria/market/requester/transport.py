@@ -10,6 +10,7 @@ from noria.bindings.access import ChainAccess
 from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.network.config import ProtocolSpec, TransportConfig
 from noria.network.transport import Transport
+from noria.primitives.releases import own_version
 
 DIALS_MAX: Final = 256
 """Most concurrent dials: several addresses for each miner that `noria price` asks."""
@@ -20,7 +21,7 @@ async def requester_transport(access: ChainAccess, *protocols: ProtocolSpec) -> 
     protocol = work_protocol(access.genesis_root)
     config = TransportConfig(
         network=access.genesis_root.hex(),
-        agent="noria-requester",
+        agent=f"noria/v{own_version()}/requester",
         protocols=(protocol, *protocols),
         listen=(),
         peers_wanted=0,

@@ -7,7 +7,7 @@ from math import inf
 from typing import Final
 
 from noria.market.requester.assignment.channel import ChannelState, MinerChannel
-from noria.market.requester.assignment.connection import ANSWER_SECONDS, DIAL_SECONDS, MinerTooOld
+from noria.market.requester.assignment.connection import ANSWER_SECONDS, DIAL_SECONDS
 from noria.market.requester.assignment.session import RETRY_SECONDS
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.errors import (
@@ -15,7 +15,6 @@ from noria.market.requester.errors import (
     MinersUnreachable,
     NoEnclave,
     NoMachine,
-    NoMiners,
     first_of,
 )
 from noria.market.requester.lifecycle.warnings import JobWaits, NetworkTrouble, WarningSink
@@ -183,19 +182,14 @@ class Watchdog:
             )
 
     def _check_ended(self) -> None:
-        """Fail the units of a job that has lost all its miners, if it is confidential or they are too old."""
+        """Fail the units of a confidential job that has lost all its miners, because it hires no others."""
         scheduler = self._scheduler
         channels = [each.channel for each in self._assignments]
         if not channels or not scheduler.live or scheduler.is_running_locally:
             return
-        if not all(each.is_over for each in channels):
-            return
-        old = {str(MinerTooOld(each.claimant.miner)) for each in channels if each.abilities.is_too_old}
-        if channels[0].terms.custody is not None:  # Such a job never hires other miners.
+        if channels[0].terms.custody is not None and all(each.is_over for each in channels):
             reasons = first_of({each.reason for each in channels})
             scheduler.fail_all(NoEnclave(f"no miner of the job is left ({reasons}): start a new job"))
-        elif old and self._exhaustion():
-            scheduler.fail_all(NoMiners(f"no miner of the job is left: {first_of(old)}"))
 
     def _check_program(self) -> None:
         """Report miners that lack a pinned program, and fail the units if no other miner is left."""

@@ -101,7 +101,9 @@ class DetachedWatchdog:
 
     def _absence(self, assignment: PrepaidAssignment) -> str:
         channel = assignment.channel
-        problem = f"has left the job: {channel.reason}" if channel.is_over else "does not answer"
+        problem = f"does not answer ({channel.reason})" if channel.reason else "does not answer"
+        if channel.is_over:
+            problem = f"has left the job: {channel.reason}"
         return absence(channel.claimant.miner, len(assignment.attempts), problem, self._context.folder)
 
 

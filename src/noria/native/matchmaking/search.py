@@ -20,8 +20,8 @@ from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
     MinerRefused,
-    MinerTooOld,
     NotReachable,
+    OtherRelease,
     WorkTransport,
 )
 from noria.market.requester.confidential.enclave_search import ASKED_MAX
@@ -33,7 +33,6 @@ from noria.market.requester.units import WorkUnit
 from noria.native.matchmaking.consent import consent_lack
 from noria.native.matchmaking.software import Software, software_lack
 from noria.primitives.keys import PrivateKey
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
 LISTED_MAX: Final = 32
@@ -240,11 +239,11 @@ class NativeSearch:
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
         request = Native(self._signature, command[:4096], self._connect)
         try:
-            await connection.connect(contact)
-            machine = await connection.ask_offer(miner, request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
+            await connection.connect_for_work(miner, contact)
+            machine = await connection.ask(request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
             check_canonical(machine.connect)
-        except MinerTooOld:
-            return NoNativeOffer(PEER_TOO_OLD)
+        except OtherRelease as other:
+            return NoNativeOffer(other.problem)
         except MinerRefused as refusal:
             if refusal.name == "no-native":
                 self._on_answer(miner, None, {})

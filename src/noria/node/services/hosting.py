@@ -15,13 +15,11 @@ from noria.execution.spec.upgrades import has_strangers
 from noria.hosting.host.events import Timing
 from noria.hosting.host.service import Host
 from noria.hosting.links import Links
-from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.hosting.services.host.consent import NO_HOSTING, NO_NATIVE, Consents, ServiceMachine
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.host.server import ServiceServer
 from noria.hosting.services.jail.server import StartJail
-from noria.hosting.services.protocol import service_protocol
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.limits import total_cores
@@ -121,9 +119,9 @@ def assemble_host(
     services = ServiceServer(folder, account, host, service_links, consents, intervals, start_jail)
     # The node's own gateway cancels calls, and a cancelled run would lose its worker and its fee.
     links.local = lambda request: asyncio.shield(host.answer(request))
-    links.transport.serve(app_protocol(links.access.genesis_root).name, host.answer)
+    links.serve(host.answer)
     service_links.local = services.answer
-    links.transport.serve(service_protocol(links.access.genesis_root).name, services.answer)
+    service_links.serve(services.answer)
     return host, services
 
 

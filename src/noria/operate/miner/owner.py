@@ -28,7 +28,6 @@ from noria.operate.network.group.activity import job_rows, read_names
 from noria.operate.network.group.folder import load_member
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.text import one_line
 
 ANSWER_SECONDS: Final = 10.0
@@ -57,12 +56,14 @@ class OwnerLink:
         return await self._ask(EndJob(self.signature, job, reason))
 
     async def _ask(self, request: AskActivity) -> MachineActivity:
-        """Return an answer, and name the cause if the node is too old for the request."""
+        """Return an answer, and name the cause if the node cannot read the request."""
         try:
             return await self.connection.ask(request, MachineActivity, timeout_seconds=ANSWER_SECONDS)
         except MinerRefused as refusal:
             if refusal.name == "malformed":
-                raise OperationError(f"this machine's node {PEER_TOO_OLD}") from refusal
+                raise OperationError(
+                    "this machine's node runs another release of Noria: restart it"
+                ) from refusal
             raise
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from noria.account.providers.network_access import warn_of_old_node
+from noria.account.providers.network_access import warn_of_other_release
 from noria.account.providers.rpc_access import RpcAccess
 from noria.account.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.bindings.sending import balance_for
@@ -236,7 +236,7 @@ async def follow(
         deposit = challenge_deposit((await access.head()).base_fee)
         await _provide(access, key, deposit, "a challenge", server.report)
     if upstream is not None:
-        await warn_of_old_node(upstream, lambda text: server.report(Step("warning", text)))
+        await warn_of_other_release(upstream, lambda text: server.report(Step("warning", text)))
     config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream, keeps=keeps)
     await server.serve(access, child, config)
 

@@ -14,7 +14,7 @@ from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import AskScript, MalformedWorkMessage, ScriptAnswer, ScriptState, script_digest
 from noria.market.messages.drivers import ScriptAction
 from noria.market.protocol import work_protocol
-from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
+from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable, OtherRelease
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.transport import requester_transport
@@ -73,6 +73,8 @@ class ScriptLink:
                 await self._connect()
                 seconds = STATE_SECONDS if is_quick else ANSWER_SECONDS
                 return await self._connection.ask(request, ScriptAnswer, timeout_seconds=seconds)
+            except OtherRelease as other:
+                raise HostRefused(f"{self.host} keeps the script's files, but {other.problem}") from other
             except (NotReachable, TimeoutError) as error:
                 self._is_connected = False
                 reason = plain_text(str(error)) or "no answer in time"
@@ -92,7 +94,7 @@ class ScriptLink:
         async with asyncio.timeout(DIAL_SECONDS):
             if (contact := await self._access.contact(Address(self._record.host))) is None:
                 raise NotReachable("it is no longer registered")
-            await self._connection.connect(contact)
+            await self._connection.connect_for_work(Address(self._record.host), contact)
         self._is_connected = True
 
 

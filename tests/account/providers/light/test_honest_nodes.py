@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -27,7 +26,6 @@ from noria.network.transport import Request
 from noria.node.sync.light_server import ALL_QUERIES
 from noria.primitives import rlp
 from noria.primitives.hashes import keccak256
-from noria.primitives.releases import PEER_TOO_OLD
 from tests.account.providers.light.world import PLAN, SESSION, USER, in_world, jobs
 from tests.chain.harness import PARAMETERS, PROGRAM, heads
 from tests.rpc.evm import init_code
@@ -167,24 +165,6 @@ async def test_an_expired_checkpoint_is_renewed_by_named_nodes_only(world):
     # The saved checkpoint is recent now, so any node will do.
     (world.folder / "memory" / "known-peers").write_text(other.address)
     assert await read_job_count(await world.laptop(named)) == 0
-
-
-@in_world()
-async def test_an_old_node_is_named_once(world, monkeypatch):
-    old, current = world.servers[:2]
-    agents = {old.peer: "noria/v0.6.0.dev0/linux", current.peer: "noria/v0.7.0.dev0/linux"}
-    peers = type(old.transport).peers
-    monkeypatch.setattr(
-        type(old.transport),
-        "peers",
-        lambda self: [replace(info, agent=agents.get(info.peer, "")) for info in peers(self)],
-    )
-    laptop = await world.laptop(*world.servers[:3])
-    await world.blocks(3)
-    assert await read_job_count(laptop) == 0
-    [warning] = world.warnings
-    assert warning.startswith(f"node {old.peer} at ")
-    assert warning.endswith(PEER_TOO_OLD)
 
 
 @in_world()

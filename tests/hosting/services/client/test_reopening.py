@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from noria.hosting.client import lease
+from noria.hosting.client import hosted_app, lease
 from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.kept_terms import EndedApp
 from noria.hosting.client.terms import Terms, least_use
@@ -39,12 +39,12 @@ def hosted(request, monkeypatch):
             await hosted_service.HostedService(hosted)._open(offer, version, ended, None)
         return hosted.lock.call_args.args[1:]
 
-    for module in (lease, terms):
+    for module in (hosted_app, lease, terms):
         monkeypatch.setattr(module, "read_offers", AsyncMock(return_value=offers))
     monkeypatch.setattr(lease, "TransactionSender", Mock())
     monkeypatch.setattr(hosted_service, "consenting", consenting)
     monkeypatch.setattr(hosted_service, "ServiceHosts", Mock())
-    links = AsyncMock(is_too_old=lambda _: False)
+    links = AsyncMock(release_problem=lambda _: "")
     hosted = HostedApp(Mock(), links, Mock(), "dash", Mock())
     hosted.lease.check_budget = hosted.lease.await_enrolment = AsyncMock()
     hosted.lock = AsyncMock()

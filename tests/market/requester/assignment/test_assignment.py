@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from noria.bindings.typed_data import signer_of, voucher_digest
 from noria.market.messages import (
     INLINE_BYTES_MAX,
-    WELCOME_VERSION,
     BatchOffer,
     Collect,
     Collected,
@@ -45,7 +44,7 @@ from tests.market.requester.fakes import DOMAIN, PROGRAM, ROOT, RULES, key_of
 MINER, SESSION = key_of(1), key_of(2)
 JOB, KEY, FUEL, FUEL_LIMIT, CAP = 7, 5, 10, 1_000, 800
 OUTPUT = b"output"
-WELCOME = Welcome(WELCOME_VERSION, MINER.address, 2, 16, 0, "0", "0", [])
+WELCOME = Welcome(MINER.address, 2, 16, 0, "0", "0", [])
 NO_NEWS = Collected([], [], [], 0, 0, 0, "0", "0", [], "0", "0")
 
 

@@ -27,15 +27,15 @@ from noria.market.requester.lifecycle.tickets import HOLDERS_MAX, TICKETS_PER_DI
 from noria.market.requester.lifecycle.warnings import NetworkTrouble
 from noria.market.requester.status import explain
 from noria.primitives.addresses import checksum_address
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, SESSION, Market, key_of, market_spec
 from tests.contracts.network import bls_key, genesis_miner, possession, with_wages, without_wages
 from tests.market.chains import EngineAccess
 from tests.market.requester import fakes
-from tests.market.requester.fakes import PRICE, TOO_OLD, FakeMiner, FakeNetwork, TrackedUnit
+from tests.market.requester.fakes import PRICE, FakeMiner, FakeNetwork, TrackedUnit
 from tests.market.requester.old_miners import named  # noqa: F401
 from tests.market.requester.sinks import sink_for
+from tests.releases import NEW, OLD, UPDATE_THERE
 from tests.virtual_time import run_virtually
 
 FUNDED_MINERS = 6
@@ -386,10 +386,11 @@ def test_best_leaves_the_draw_to_the_contract_where_a_released_program_needs_tha
 
 
 @both_rules
-def test_an_old_miner_is_named_and_not_hired(start, choose, named):  # noqa: F811
+@pytest.mark.parametrize("release", [OLD, NEW])
+def test_a_miner_of_another_release_is_named_and_not_hired(start, choose, release, named):  # noqa: F811
     world = start(3)
     old = world.miners[0]
-    old.release = TOO_OLD
+    old.release = release
 
     async def story():
         async with world.job(choose=choose):
@@ -405,11 +406,11 @@ def test_an_old_miner_is_named_and_not_hired(start, choose, named):  # noqa: F81
 def test_a_job_locks_no_money_if_all_miners_are_old(start, choose):
     world = start(2)
     for miner in world.miners:
-        miner.release = TOO_OLD
+        miner.release = OLD
 
     async def story():
         async with world.job(choose=choose):
-            with pytest.raises(NoMiners, match=f"miner 0x.* {PEER_TOO_OLD}, and 1 more"):
+            with pytest.raises(NoMiners, match=f"miner 0x.* {UPDATE_THERE}, and 1 more"):
                 await world.finishes(1)
         assert await world.transactions() == 0
 

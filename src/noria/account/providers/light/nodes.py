@@ -36,7 +36,6 @@ from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.staggered import STAGGER_SECONDS, AllFailed, first_success
 from noria.primitives.errors import Error
-from noria.primitives.releases import PEER_TOO_OLD, is_too_old
 from noria.primitives.types import Hash32
 
 NODES: Final = 3
@@ -52,7 +51,7 @@ GRACE_SECONDS: Final = 1.5
 REFUSALS_MAX: Final = 5
 REST_SECONDS_MAX: Final = 8.0
 LEARNT_PER_NODE: Final = 16
-UNSUPPORTED: Final = f"it is still starting, or {PEER_TOO_OLD}"
+UNSUPPORTED: Final = "it is still starting, or runs a much older Noria"
 
 _T = TypeVar("_T")
 
@@ -78,7 +77,6 @@ class Node:
     refusals: int = 0
     rests_until: float = 0.0
     problem: str = ""
-    agent: str = ""
     tip: int | None = None
     """Its suggested tip; None until it has sent all its headers."""
 
@@ -322,16 +320,7 @@ class Nodes:
                 self._fail(node, UNSUPPORTED if is_unsupported else plain_text(str(error)))
         else:
             return
-        finally:
-            self._warn_if_too_old(node)
         raise Unanswered
-
-    def _warn_if_too_old(self, node: Node) -> None:
-        """Warn once of an old node. Its agent string arrives only some time after the connection."""
-        if not node.agent:
-            node.agent = next((info.agent for info in self.transport.peers() if info.peer == node.peer), "")
-            if is_too_old(node.agent):
-                self.warn(f"{node} {PEER_TOO_OLD}")
 
     async def request(self, node: Node, query: Query, kind: type[Answer]) -> Answer:
         """Send one query. Call this inside `judging`."""

@@ -64,7 +64,7 @@ async def consenting(
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
-    hosts.warn_of_old(faults, report)
+    hosts.warn_of_releases(faults, report)
     unfit = await _ask_about_optional(hosts, found, settings, binaries)
     if len(found) - len(unfit) >= SEATS:
         found = [each for each in found if each not in unfit]

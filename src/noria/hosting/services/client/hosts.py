@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import non_members
-from noria.hosting.client.first_version import Say, warn_of_old_hosts
+from noria.hosting.client.first_version import Say, warn_of_other_releases
 from noria.hosting.client.lease import LeaseError, find_app
 from noria.hosting.client.owner import ANSWER_SECONDS, PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed
 from noria.hosting.hub.views import App
@@ -132,9 +132,9 @@ class ServiceHosts:
         answers, _ = await self.ask_all(leaders, wire.GetService(), ServiceStatus)
         return next((status.fleeting for status in answers.values()), ())
 
-    def warn_of_old(self, miners: Iterable[Address], report: Say) -> None:
-        """Do what `warn_of_old_hosts` describes."""
-        warn_of_old_hosts(self._links, miners, report)
+    def warn_of_releases(self, miners: Iterable[Address], report: Say) -> None:
+        """Do what `warn_of_other_releases` describes."""
+        warn_of_other_releases(self._links, miners, report)
 
     async def expelled(self, app: App) -> list[Address]:
         """Return the hosts that are no longer members."""

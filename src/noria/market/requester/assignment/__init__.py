@@ -11,7 +11,6 @@ result until the voucher covers it, then *releases* it, and repeats it until a p
 The state, without I/O:
 
 - `channel` and `receipt_ledger` sign the vouchers and approve the batches. All kinds of job share them.
-  The channel's `abilities` say what the miner's release can do.
 - `state` adds a verified job's `replicas`, `orders` and `folders`. `pace` and `relay_limits` bound how many
   units the miner has at once.
 

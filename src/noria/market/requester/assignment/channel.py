@@ -17,7 +17,6 @@ from noria.market.messages import (
     Welcome,
 )
 from noria.market.protocol import LARGE_WINDOW
-from noria.market.requester.assignment.abilities import MinerAbilities, name_old_miner
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
@@ -30,7 +29,6 @@ from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.addresses import checksum_address
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.voice import LOGGER, Once
 from noria.work.files.manifest import Folder
 from noria.work.units.receipts import Receipt
@@ -130,8 +128,8 @@ class MinerChannel:
         The miner's work for earlier programs, which snapshots leave out; None unless the job has lingered.
     has_orders, has_news, ended
         Tell the session to send an order, to poll at once, and to stop.
-    abilities
-        What the job may ask of the miner.
+    sends_logs
+        Whether the job may ask for live logs in this session. A miner refuses them to strangers.
     up, down, proofs
         Limit the open requests that move data.
     downloads
@@ -173,7 +171,7 @@ class MinerChannel:
         self.has_orders = asyncio.Event()
         self.has_news = asyncio.Event()
         self.ended = asyncio.Event()
-        self.abilities = MinerAbilities()
+        self.sends_logs = True
         self.line = line or ClientLine(clock)
         self.up = TransferFlow(self.line.up)
         self.down = TransferFlow(self.line.down)
@@ -237,17 +235,13 @@ class MinerChannel:
         return min(self.workers, LARGE_WINDOW) if self.window >= LARGE_WINDOW else 0
 
     def on_welcome(self, welcome: Welcome) -> None:
-        """Start a session, unless the miner is too old; raise `InvalidClaim` for an impostor."""
+        """Start a session, or raise `InvalidClaim` for an impostor."""
         self.answered_at = self.clock()
         if welcome.miner != self.claimant.miner:
             raise InvalidClaim(f"another miner answers instead of {machine_name(self.claimant.miner)}")
         if self.is_over:
             return
-        self.abilities = MinerAbilities.of(welcome)
-        if self.abilities.is_too_old:
-            name_old_miner(self.claimant.miner)
-            self.close(f"it {PEER_TOO_OLD}")
-            return
+        self.sends_logs = True
         self.workers = welcome.workers
         self.window = welcome.window
         self.sent_total = 0

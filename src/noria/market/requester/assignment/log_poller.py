@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
@@ -105,7 +105,7 @@ class LogPoller:
     async def _ask(self, sources: Mapping[int, _PolledLog]) -> int | None:
         """Feed the new bytes to their logs, and return their number; None without an answer."""
         channel = self._channel
-        if not (channel.abilities.sends_logs and sources):
+        if not (channel.sends_logs and sources):
             return None
         positions = [Position(number, source.position) for number, source in sources.items()]
         request = TailLogs(channel.claimant.job, channel.claimant.index, positions)
@@ -113,7 +113,7 @@ class LogPoller:
             answer = await self._connection.ask(request, Tailed, timeout_seconds=ANSWER_SECONDS)
         except MinerRefused as refusal:
             if refusal.name == NOT_MEMBER:
-                channel.abilities = replace(channel.abilities, sends_logs=False)
+                channel.sends_logs = False
                 next(iter(sources.values())).log.explain_delay(ONLY_MEMBERS)
             return None
         except (NotReachable, MalformedWorkMessage):

@@ -41,7 +41,7 @@ class MinerSession:
             try:
                 if (contact := await self.find_miner()) is None:
                     raise NotReachable("the miner is no longer registered")
-                await connection.connect(contact)
+                await connection.connect_for_work(channel.claimant.miner, contact)
                 hello = channel.terms.hello(channel.claimant.index)
                 channel.on_welcome(await connection.ask(hello, Welcome, timeout_seconds=ANSWER_SECONDS))
                 backoff.reset()

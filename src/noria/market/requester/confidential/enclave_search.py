@@ -21,13 +21,12 @@ from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
     MinerRefused,
-    MinerTooOld,
     NotReachable,
+    OtherRelease,
     WorkTransport,
 )
 from noria.market.requester.errors import NoEnclave, plain_text
 from noria.market.requester.machine_names import machine_name
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 from noria.primitives.voice import Once
 from noria.work.runtimes import SCIENCE, pinned
@@ -42,7 +41,7 @@ RETRY_SECONDS: Final = 1.0
 WITHOUT_OFFER: Final = (
     Objection.NO_ENCLAVE,
     Objection.UNREACHABLE,
-    Objection.TOO_OLD,
+    Objection.OTHER_RELEASE,
     Objection.NOT_ELIGIBLE,
     Objection.NOT_ASKED,
     Objection.BANNED,
@@ -100,15 +99,13 @@ class EnclaveSearch:
             return EnclaveRejected(Objection.NOT_ELIGIBLE, "it is no longer registered")
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
         try:
-            await connection.connect(contact)
-            attestation = await connection.ask_offer(
-                candidate.miner, Attest(), Attestation, timeout_seconds=ANSWER_SECONDS
-            )
+            await connection.connect_for_work(candidate.miner, contact)
+            attestation = await connection.ask(Attest(), Attestation, timeout_seconds=ANSWER_SECONDS)
             offer = await connection.ask(AskEnclave(), EnclaveOffer, timeout_seconds=ANSWER_SECONDS)
             self.programs[candidate.miner] = offer.programs
             return attestation
-        except MinerTooOld:
-            return EnclaveRejected(Objection.TOO_OLD, f"it {PEER_TOO_OLD}")
+        except OtherRelease as other:
+            return EnclaveRejected(Objection.OTHER_RELEASE, f"it {other.problem}")
         except MinerRefused as refusal:
             if refusal.name == "busy":
                 return EnclaveRejected(Objection.STARTING, plain_text(str(refusal)))

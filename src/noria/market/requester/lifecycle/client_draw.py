@@ -71,7 +71,7 @@ class ClientDraw:
         Raises
         ------
         NoMiners, MinersUnreachable, ChainAccessError
-            If a lot gets no ticket, or if all drawn miners are too old.
+            If a lot gets no ticket, or if all drawn miners run other releases.
         """
         if not self._outcome.tickets:
             self.is_asking = True
@@ -95,9 +95,9 @@ class ClientDraw:
         return self._outcome != former
 
     async def _draw(self, banned: Container[Address]) -> DrawOutcome:
-        """Draw once. Raise `NoMiners` if all miners are too old, because no other draw would help."""
+        """Draw once. Raise `NoMiners` if all miners run other releases, which no further draw can mend."""
         outcome = await draw_tickets(self._market, self._rules, banned)
-        if not outcome.tickets and 0 < outcome.too_old == outcome.asked:
+        if not outcome.tickets and 0 < outcome.of_other_release == outcome.asked:
             raise NoMiners(f"no drawn miner can be hired: {first_of(set(outcome.problems))}")
         return outcome
 

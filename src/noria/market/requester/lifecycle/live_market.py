@@ -66,9 +66,9 @@ class LiveMarket:
         """Return the number of workers that a miner offers, or raise `NotReachable`."""
         self._peers[miner] = PeerId(contact.peer)
         connection = Connection(self._transport, self._protocol)
-        await connection.connect(contact)
+        await connection.connect_for_work(miner, contact)
         try:
-            quote = await connection.ask_offer(miner, Ask(), Quote, timeout_seconds=ASK_SECONDS)
+            quote = await connection.ask(Ask(), Quote, timeout_seconds=ASK_SECONDS)
         except (MinerRefused, MalformedWorkMessage) as error:
             reason = plain_text(str(error))
             raise NotReachable(f"miner {machine_name(miner)} gave no quote ({reason})") from error

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container
+from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Final
 
-from noria.bindings.access import ChainAccess
+from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.market.views import read_eligible_price, read_miner_terms
+from noria.market.protocol import work_protocol
+from noria.market.requester.assignment.connection import Connection, NotReachable, OtherRelease, WorkTransport
 from noria.market.requester.confidential.enclave_search import ASKED_AT_ONCE
 from noria.primitives.types import Address
+
+RELEASE_SECONDS: Final = 3.0
+"""How long an opening waits to learn the miners' releases. One that is switched off costs all of it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +39,26 @@ async def hiring_terms(
     if max_price is not None and price > max_price:
         return "above the maximum price"
     return HiringTerms(price, terms.capacity)
+
+
+async def other_releases(
+    access: ChainAccess, transport: WorkTransport, miners: Sequence[Address]
+) -> dict[Address, OtherRelease]:
+    """Return those of the miners that run another release. That of a silent one stays unknown."""
+    found = {}
+
+    async def check(miner: Address) -> None:
+        connection = Connection(transport, work_protocol(access.genesis_root).name)
+        with suppress(ChainAccessError, NotReachable, TimeoutError):
+            try:
+                async with asyncio.timeout(RELEASE_SECONDS):
+                    if (contact := await access.contact(miner)) is not None:
+                        await connection.connect_for_work(miner, contact)
+            except OtherRelease as other:
+                found[miner] = other
+
+    await asyncio.gather(*map(check, miners))
+    return found
 
 
 def groups(miners: list[Address]) -> list[list[Address]]:

@@ -18,7 +18,7 @@ from typing import Final, Protocol, TypeAlias
 
 from noria.bindings.access import MinerContact
 from noria.bindings.market.values import DrawnMiner
-from noria.market.requester.assignment.connection import MinerTooOld, NotReachable
+from noria.market.requester.assignment.connection import NotReachable, OtherRelease
 from noria.market.requester.errors import plain_text
 from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.scheduling.ticket_order import before_further_holder
@@ -112,8 +112,8 @@ class DrawOutcome:
         Why miners did not answer, or cannot be hired.
     has_resting
         Whether a miner answered that it takes no work at present.
-    too_old
-        The draws among `asked` whose miner is more than one release behind.
+    of_other_release
+        The draws among `asked` whose miner runs another release.
     """
 
     tickets: tuple[DrawTicket, ...]
@@ -122,7 +122,7 @@ class DrawOutcome:
     answered: int = 0
     problems: frozenset[str] = frozenset()
     has_resting: bool = False
-    too_old: int = 0
+    of_other_release: int = 0
 
     @property
     def miners(self) -> tuple[Address, ...]:
@@ -150,9 +150,9 @@ async def draw_tickets(
         tuple(spares),
         asked=draws.asked,
         answered=draws.answered,
-        problems=frozenset([*draws.silent.values(), *draws.too_old]),
+        problems=frozenset([*draws.silent.values(), *draws.of_other_release]),
         has_resting=draws.has_resting,
-        too_old=len(draws.too_old),
+        of_other_release=len(draws.of_other_release),
     )
 
 
@@ -231,8 +231,8 @@ class _DrawSequence:
 
     Attributes
     ----------
-    tickets, silent, too_old, asked, answered, has_resting
-        What the draws that have been read have shown. `silent` and `too_old` give each miner's problem.
+    tickets, silent, of_other_release, asked, answered, has_resting
+        What the draws that have been read have shown. `silent` and `of_other_release` hold the problems.
     """
 
     def __init__(
@@ -240,7 +240,7 @@ class _DrawSequence:
     ) -> None:
         self.tickets: list[DrawTicket] = []
         self.silent: dict[DrawTicket, str] = {}
-        self.too_old: list[str] = []
+        self.of_other_release: list[str] = []
         self.asked = 0
         self.answered = 0
         self.has_resting = False
@@ -317,8 +317,8 @@ class _DrawSequence:
             return
         answer = self._answers[drawn.miner].result()
         self.asked += 1
-        if isinstance(answer, MinerTooOld):
-            self.too_old.append(str(answer))
+        if isinstance(answer, OtherRelease):
+            self.of_other_release.append(str(answer))
         elif isinstance(answer, NotReachable):
             self.silent[ticket] = str(answer)
         elif answer:

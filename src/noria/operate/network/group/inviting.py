@@ -23,7 +23,7 @@ from noria.node.group.old_fund import DUST
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import ACCOUNT, NODE
 from noria.operate.network.group.folder import Member, command_for, has_chain, running_pid
-from noria.operate.network.group.node_facts import refuse_old_node
+from noria.operate.network.group.node_facts import refuse_other_node
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
@@ -43,7 +43,7 @@ def issue(
     issued = IssuedInvitations(folder).add(GroupKeys(invitation.code).key, seconds, wei, note)
     if running_pid(folder) is not None:
         with suppress(OperationError, AccountError, GroupError):
-            _warn_of_old_node(folder, member, report)
+            _warn_of_other_node(folder, member, report)
             _warn_of_money(folder, member, wei, report)
     elif has_chain(folder):
         report(
@@ -158,10 +158,10 @@ def _has_retired(folder: Path, member: Member) -> bool:
     return any(account.address in retired for account in Keystore(folder / ACCOUNT).list())
 
 
-def _warn_of_old_node(folder: Path, member: Member, report: Report) -> None:
+def _warn_of_other_node(folder: Path, member: Member, report: Report) -> None:
     status = Endpoint(member.url).call("noria_status")
     try:
-        refuse_old_node(folder, status)
+        refuse_other_node(folder, status)
     except OperationError as error:
         report("warning", str(error))
 

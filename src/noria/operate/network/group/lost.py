@@ -12,7 +12,7 @@ from noria.chain.group.consent import declare_lost, read_lost, withdraw_lost
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.network.group.folder import Member, command_for, running_pid
-from noria.operate.network.group.node_facts import refuse_old_node
+from noria.operate.network.group.node_facts import refuse_other_node
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.errors import OperationError
 from noria.primitives.times import format_duration
@@ -33,7 +33,7 @@ class LossDeclaration:
     def check(self) -> int:
         """Return the current epoch, or raise `OperationError` unless the declaration can have an effect."""
         status = self._status()
-        refuse_old_node(self.folder, status)
+        refuse_other_node(self.folder, status)
         # A lone survivor with an old head calls itself syncing. A node that is far behind reports no stall.
         if (status["syncing"] and status["stall"] is None) or status["miner"] is None:
             raise OperationError("this node is still starting or catching up: repeat the command afterwards")

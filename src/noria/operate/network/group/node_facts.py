@@ -11,15 +11,16 @@ from noria.operate.network.group.folder import (
     command_for,
 )
 from noria.primitives.errors import OperationError
-from noria.primitives.releases import OLDEST_PEER, is_too_old
+from noria.primitives.releases import own_version, release_problem
 
 
-def refuse_old_node(folder: Path, status: dict[str, Any]) -> None:
-    """Raise `OperationError` if this machine's node, whose ``noria_status`` is given, is too old to use."""
-    if is_too_old(status["version"]):
+def refuse_other_node(folder: Path, status: dict[str, Any]) -> None:
+    """Raise `OperationError` if this machine's node, whose ``noria_status`` is given, has another release."""
+    if release_problem(status["version"]):
         raise OperationError(
-            f"this machine's node still runs a Noria older than {OLDEST_PEER}: restart it with "
-            f"{command_for('down', folder)} and {command_for('up', folder)}"
+            f"this machine's node runs another release than the installed Noria {own_version()}: restart it "
+            f"with {command_for('upgrade', folder)}, or {command_for('down', folder)} and "
+            f"{command_for('up', folder)}"
         )
 
 

@@ -31,7 +31,7 @@ from noria.operate.network.group.folder import (
     running_pid,
     save_member,
 )
-from noria.operate.network.group.node_facts import miner_count, refuse_old_node
+from noria.operate.network.group.node_facts import miner_count, refuse_other_node
 from noria.operate.network.group.service import Autostart
 from noria.operate.network.group.settings import member_config, with_settings
 from noria.operate.network.group.using import admit_own_accounts, select_own_network
@@ -89,7 +89,7 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
         report("warning", state.notice)
     node = Endpoint(member.url)
     status = node.call("noria_status")
-    refuse_old_node(folder, status)
+    refuse_other_node(folder, status)
     root = parse_data(status["genesisRoot"])
     select_own_network(folder, member, root, report, node.call("noria_nodes"))
     if state.is_funded and is_ours:

@@ -1,4 +1,4 @@
-"""Finds the members whose Noria is too old, and whether a group lacks the fork that prevents splits."""
+"""Finds the members that run another release, and whether a group lacks the fork that prevents splits."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from noria.bindings.miner_list import read_miner_peers
 from noria.execution.spec.forks import HANDOVER
 from noria.market.requester.machine_names import machine_name
 from noria.primitives.addresses import checksum_address
-from noria.primitives.releases import PEER_TOO_OLD, is_too_old, release_of
+from noria.primitives.releases import own_version, release_of, release_problem
 from noria.primitives.types import Address
 
 LACKS_HANDOVER: Final = (
@@ -41,7 +41,7 @@ class _ListedPeer(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class SplitRisks:
-    """What can split a group, and the members whose release the asked node does not know."""
+    """A group's problems with forks and releases, and the members whose release the node does not know."""
 
     problems: list[str]
     unknown: list[str]
@@ -50,11 +50,28 @@ class SplitRisks:
 async def read_risks(access: RpcAccess) -> SplitRisks:
     """Ask a group's node what its peers have announced. Raises `ChainAccessError`."""
     own = await access.ask("noria_status", kind=_AskedNode)
-    peers = await access.ask("noria_peers", kind=list[_ListedPeer])
-    announced = {each.peerId: (each.agent, each.address) for each in peers}
-    announced[own.peerId] = own.version, access.url
     recall_names(access.genesis_root)
-    return split_risks(await read_miner_peers(access), announced, own.forks)
+    return split_risks(await read_miner_peers(access), await _announced(access, own), own.forks)
+
+
+async def read_updated_members(access: RpcAccess) -> set[Address]:
+    """Return the members that are known to run this process's release. Raises `ChainAccessError`."""
+    announced = await _announced(access, await access.ask("noria_status", kind=_AskedNode))
+    members = await read_miner_peers(access)
+    own = release_of(own_version())
+    return {
+        members[peer]
+        for peer, (agent, _) in announced.items()
+        if peer in members and release_of(agent) == own
+    }
+
+
+async def _announced(access: RpcAccess, own: _AskedNode) -> dict[str, tuple[str, str]]:
+    """Return the agent string and the address of the asked node and of each of its peers."""
+    peers = await access.ask("noria_peers", kind=list[_ListedPeer])
+    return {each.peerId: (each.agent, each.address) for each in peers} | {
+        own.peerId: (own.version, access.url)
+    }
 
 
 def split_risks(
@@ -66,7 +83,7 @@ def split_risks(
         agent, address = announced.get(peer, ("", ""))
         if release_of(agent) is None:
             found.unknown.append(checksum_address(miner))
-        elif is_too_old(agent):
+        elif problem := release_problem(agent):
             place = address.partition("/p2p/")[0]
-            found.problems.append(f"member {machine_name(miner)} at {place} {PEER_TOO_OLD}")
+            found.problems.append(f"member {machine_name(miner)} at {place} {problem}")
     return found

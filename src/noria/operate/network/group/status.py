@@ -29,7 +29,7 @@ from noria.operate.network.group import service
 from noria.operate.network.group.activity import read_machines
 from noria.operate.network.group.allowances import held_lines, issued_lines
 from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
-from noria.operate.network.group.node_facts import miner_count, refuse_old_node
+from noria.operate.network.group.node_facts import miner_count, refuse_other_node
 from noria.operate.network.group.releases import read_risks
 from noria.operate.network.upgrade.advice import fork_problems
 from noria.operate.reports import Report
@@ -37,7 +37,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
 from noria.primitives.errors import OperationError
 from noria.primitives.hexes import format_data
-from noria.primitives.releases import PEER_TOO_OLD, is_too_old
+from noria.primitives.releases import release_problem
 
 
 def member_status(folder: Path, member: Member) -> dict[str, Any]:
@@ -59,7 +59,7 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
         found["problems"] += filter(None, [write_problem(folder)])
     else:
         try:
-            refuse_old_node(folder, Endpoint(member.url).call("noria_status"))
+            refuse_other_node(folder, Endpoint(member.url).call("noria_status"))
             found |= _ask(member.url)
             found["disk"] = disk_use(member.url)
             if member.is_public:
@@ -169,8 +169,16 @@ async def _light_status(network: GroupNetwork, report: Report) -> dict[str, Any]
 def _ask(url: str) -> dict[str, Any]:
     node = Endpoint(url)
     at = node.call("noria_status")
-    if is_too_old(at["version"]):
-        raise OperationError(f"the node at {url} {PEER_TOO_OLD}")
+    try:
+        return _described(url, node, at)
+    except KeyError as error:
+        # Another release is worth a try, because the status names the members that still need the update.
+        if problem := release_problem(at["version"]):
+            raise OperationError(f"the node at {url} {problem}") from error
+        raise
+
+
+def _described(url: str, node: Endpoint, at: dict[str, Any]) -> dict[str, Any]:
     miners = miner_count(url)
     peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
     head = node.call("eth_getBlockByNumber", "latest", False)

@@ -5,5 +5,6 @@ nodes of a chain need the same schedule. A node that has blocks from after a cha
 sync again.
 
 `choosing` picks the new schedule. `local` applies it to a local network, `group` to a member after it has
-asked the other `members`, and `single` to one stopped node. `advice` words the warnings about missing forks.
+asked the other `members`, and `single` to one stopped node. `advice` words the warnings about missing forks,
+and `scripts` keeps a member from changing its release under a submitted script.
 """

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from noria.account.providers.endpoint import Endpoint
 from noria.consensus.slots import slot_start_seconds
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, load_network
@@ -25,6 +26,7 @@ from noria.operate.network.upgrade.choosing import (
 )
 from noria.operate.network.upgrade.stored import one_at_a_time
 from noria.operate.reports import Report
+from noria.operate.version import is_outdated
 from noria.primitives.errors import BadArgument
 
 LEAD_SECONDS: Final = 60
@@ -43,12 +45,14 @@ def upgrade_local(
     with one_at_a_time(network.folder):
         own = ChainSpec.load(network.spec, is_stored=True)
         chains, wanted = _plan(network, own, seconds, cancel=cancel)
-        is_new = wanted != own or any(chain.spec != wanted for chain in chains)
-        if is_new and before_stop(running_configs(network, network.nodes)):
+        must_restart = wanted != own or any(chain.spec != wanted for chain in chains)
+        # Jobs of the installed release would find no miner among the nodes of an earlier one.
+        must_restart = must_restart or (not cancel and _has_outdated_node(network))
+        if must_restart and before_stop(running_configs(network, network.nodes)):
             # The chosen time may have passed meanwhile.
             chains, wanted = _plan(network, own, seconds, cancel=cancel)
         active = [node for node in network.nodes if running(network, node) is not None]
-        if is_new:
+        if must_restart:
             stop_nodes(network, active)
             for chain in chains:
                 chain.store(wanted, partial(_refuse, chain, wanted))
@@ -59,6 +63,11 @@ def upgrade_local(
     if not active:
         report("info", f"Start the nodes with `noria network up --dir {folder}`.")
     return ScheduleChange(own, wanted)
+
+
+def _has_outdated_node(network: Network) -> bool:
+    urls = (node.rpc_url for node in network.nodes if running(network, node) is not None)
+    return any(is_outdated(Endpoint(url).call("web3_clientVersion")) for url in urls)
 
 
 def _plan(

@@ -37,7 +37,6 @@ from noria.node.resolving import ResolvedAddress
 from noria.node.spec_exchange import ask_spec
 from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.hexes import format_data
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
 MEMBERS_MAX: Final = 128
@@ -109,7 +108,7 @@ async def _ask(transport: Transport, chain: StoredChain, contact: MinerContact) 
                 seconds = slot_start_seconds(chain.spec.parameters, chain.spec.timestamp, status.head_slot)
                 answer = replace(answer, head_seconds=seconds)
     except ProtocolUnsupported:
-        return replace(answer, problem=f"is still starting, or {PEER_TOO_OLD}")
+        return replace(answer, problem="is still starting, or runs a much older Noria")
     except (NotReachable, TransportError, TimeoutError):
         return replace(answer, problem="does not answer")
     except SpecError as error:
