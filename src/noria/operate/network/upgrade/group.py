@@ -67,8 +67,10 @@ def upgrade_member(
         chain = StoredChain(folder / NODE)
         if not missing_forks(chain.spec) and not upgrades_of(chain.spec):
             report_outcome(chain.spec, chain.spec, report, cancel=cancel)
-            if not cancel and process.stop_if_outdated(folder, member, report, before_stop):
-                process.start(folder, member, report)
+            if not cancel:
+                process.stop_if_outdated(folder, member, report, before_stop)
+                if running_pid(folder) is None:
+                    process.start(folder, member, report)
             return ScheduleChange(chain.spec, chain.spec)
         answers, wanted = plan(chain)
         if wanted != chain.spec and process.prepare_stop(folder, before_stop):
