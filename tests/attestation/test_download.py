@@ -96,10 +96,11 @@ def test_a_bad_answer_is_named(pccs, name, answer, reason):
     assert "/moved" not in pccs.requests
 
 
-def test_a_rate_limit_is_waited_out(pccs, monkeypatch):
+@pytest.mark.parametrize("status", [408, 429])
+def test_a_passing_refusal_is_waited_out(pccs, monkeypatch, status):
     def limit(request):
         del pccs.overrides["identity"]
-        request.reply(b"", {"Retry-After": 7}, status=429)
+        request.reply(b"", {"Retry-After": 7}, status=status)
 
     pauses, pccs.overrides["identity"] = [], limit
     monkeypatch.setattr(download, "time", SimpleNamespace(monotonic=time.monotonic, sleep=pauses.append))

@@ -28,7 +28,7 @@ INTEL_ROOT_CRL: Final = "https://certificates.trustedservices.intel.com/IntelSGX
 
 _MAX_ANSWER_BYTES: Final = 2 * MAX_COLLATERAL_BYTES
 _PAUSE_SECONDS: Final = 1.0
-"""The shortest pause after status 429."""
+"""The shortest pause after status 408 or 429."""
 _LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 _STATUS_REMEDIES: Final = {
     404: "check the address, and that the service knows this kind of machine",
@@ -133,11 +133,12 @@ class _CollateralService:
             return bytes(body), response.headers
 
     def _open(self, url: str) -> HTTPResponse:
-        """Send a request, and repeat it after a rate limit if the pause ends before the deadline."""
+        """Send a request, and repeat it after a rate limit or a timeout while the deadline allows."""
         while True:
             response: HTTPResponse = _opener(url).open(url, timeout=self._seconds_left())
             pause = max(retry_after_seconds(response.headers["Retry-After"], 0), _PAUSE_SECONDS)
-            if response.status != 429 or time.monotonic() + pause + _PAUSE_SECONDS >= self.deadline:
+            is_passing = response.status in (408, 429)
+            if not is_passing or time.monotonic() + pause + _PAUSE_SECONDS >= self.deadline:
                 return response
             response.close()
             time.sleep(pause)

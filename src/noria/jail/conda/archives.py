@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import wait
 from contextlib import ExitStack
 from dataclasses import dataclass
+from http import HTTPStatus
 from http.client import HTTPException
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -26,6 +27,7 @@ from noria.jail.conda.wheels import fetch_wheel
 from noria.jail.packages.cache import WheelCache
 from noria.jail.packages.installer import checker
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
+from noria.primitives.http.retry_after import retry_after_seconds
 from noria.primitives.system.certificates import certificate_remedy, tls_context
 
 ARCHIVE_BYTES_MAX: Final = 8 << 30
@@ -34,6 +36,9 @@ CHECK_SECONDS: Final = 0.1
 PIECE_BYTES: Final = 1 << 20
 ATTEMPTS: Final = 3
 """One broken connection among hundreds must not fail an installation."""
+PAUSE_SECONDS_MAX: Final = 60
+"""The longest ``Retry-After`` that is obeyed in full, because a call waits meanwhile."""
+_PASSING_STATUSES: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 def not_allowed(channel: str) -> str:
@@ -125,16 +130,19 @@ def _check_hash(file: Path, archive: CondaArchive, check: Callable[[], None]) ->
 
 def _download(url: str, file: Path, abandoned: threading.Event) -> str:
     """Return why a URL's content has not come, or nothing. A library's own words could quote the URL."""
-    for attempt in range(ATTEMPTS):
-        if abandoned.wait(attempt):
+    pause = 0.0
+    for attempt in range(1, ATTEMPTS + 1):
+        if abandoned.wait(pause):
             break
+        pause = attempt
         try:
             return _copy(url, file, abandoned)
         except HTTPError as error:
             error.close()
             problem = f"HTTP status {error.code}; check the lock, and the channel's URL on the machine"
-            if error.code < 500:
+            if error.code < 500 and error.code not in _PASSING_STATUSES:
                 break
+            pause = min(retry_after_seconds(error.headers["Retry-After"], pause), PAUSE_SECONDS_MAX)
         except (OSError, HTTPException, ValueError) as error:
             reason = getattr(error, "reason", error)
             if isinstance(reason, ssl.SSLCertVerificationError):
