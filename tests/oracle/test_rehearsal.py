@@ -130,7 +130,7 @@ async def test_a_text_with_the_time_in_seconds_expires(site, monkeypatch):  # no
 async def test_a_function_that_needs_more_time_than_reporters_give(site, monkeypatch):  # noqa: F811
     python_runtime()
     monkeypatch.setattr("noria.oracle.observer_sandbox.allowed_seconds", lambda fuel: -1)
-    monkeypatch.setattr("noria.oracle.computations.metering.usage_poll_seconds", lambda: 0)
+    monkeypatch.setattr("noria.oracle.computations.metering.POLL_SECONDS", 0)
     source = with_function("def f(pages): return 7", get=[{"url": "https://api.test/{city}"}])
     trial = await run_trial(source, b"city=Leeds", site.settings())
     assert (trial.reading.number, [each.concern for each in trial.warnings]) == (7 * 10**8, [Concern.SLOW])

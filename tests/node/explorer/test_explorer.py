@@ -1,14 +1,16 @@
 """The listings behind the web pages, on the real contracts."""
 
 import asyncio
+import os
 import sqlite3
 import time
 from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, Mock
 
 import httpx
+import psutil
 import pytest
 
 from noria.bindings.attestation_registry import LIFE_SECONDS, retire_call
@@ -269,29 +271,26 @@ def test_a_silent_miner_is_inactive_from_its_third_missed_vote(tmp_path):
     run_virtually(story())
 
 
-def test_the_machine_is_read_with_and_without_sensors(tmp_path):
+def test_the_machine_is_read_with_and_without_sensors(tmp_path, monkeypatch):
     folder, now = NodeFolder(tmp_path), 0
     folder.engine.mkdir()
-    machine = Machine(folder, tmp_path, lambda: now)
+    machine = Machine(folder, lambda: now)
+    monkeypatch.setattr(os, "getloadavg", Mock(side_effect=OSError))
+    monkeypatch.setattr(psutil, "sensors_temperatures", dict)
+    monkeypatch.setattr(psutil, "sensors_battery", Mock(side_effect=FileNotFoundError))
     assert {name for name, value in machine.report().items() if value is None} == {
-        "load", "memoryFreeBytes", "growthBytesPerDay", "diskDays", "celsius", "battery",
+        "load", "growthBytesPerDay", "diskDays", "celsius", "battery",
     }  # fmt: skip
-    for name, text in {
-        "blocks.sqlite": str(list(range(20_000))),
-        "proc/loadavg": "1.50 1.0 0.5",
-        "proc/meminfo": "MemFree: 1 kB\nMemAvailable:   2 kB",
-        "sys/class/hwmon/a/temp1_input": "61500",
-        "sys/class/hwmon/a/temp2_input": "127000",
-        "sys/class/power_supply/AC/type": "Mains",
-        "sys/class/power_supply/BAT0/type": "Battery",
-        "sys/class/power_supply/BAT0/capacity": "40",
-        "sys/class/power_supply/BAT0/status": "Discharging",
-    }.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text + "\n")
+    (tmp_path / "blocks.sqlite").write_text(str(list(range(20_000))))
+    monkeypatch.setattr(os, "getloadavg", lambda: (1.5, 1.0, 0.5))
+    monkeypatch.setattr(
+        psutil, "sensors_temperatures", lambda: {"a": [Mock(current=61.5), Mock(current=127)]}
+    )
+    monkeypatch.setattr(psutil, "sensors_battery", lambda: Mock(percent=40.2, power_plugged=False))
     now = 3_600
     found = machine.report()
-    assert (found["load"], found["memoryFreeBytes"], found["celsius"]) == (1.5, 2048, 61.5)
+    assert (found["load"], found["celsius"]) == (1.5, 61.5)
+    assert 0 < found["memoryFreeBytes"] <= found["memoryBytes"]
     assert found["battery"] == {"percent": 40, "charging": False}
     assert found["growthBytesPerDay"] is None
     now = 86_400

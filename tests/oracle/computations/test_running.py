@@ -94,7 +94,7 @@ async def test_a_module_gets_binary_input_and_leaves_no_compiled_code(tmp_path, 
 @pytest.mark.parametrize(("limit", "words"), [("COMPILE_SECONDS", "processor"), ("COMPILE_BYTES", "memory")])
 async def test_compiling_has_limits(tmp_path, sandbox, monkeypatch, limit, words):
     monkeypatch.setattr(observer_sandbox, limit, -1)
-    monkeypatch.setattr("noria.oracle.computations.metering.usage_poll_seconds", lambda: 0)
+    monkeypatch.setattr("noria.oracle.computations.metering.POLL_SECONDS", 0)
     with pytest.raises(Declined, match=words):
         await run(module(tmp_path, ECHO), b"", sandbox)
 

@@ -13,7 +13,6 @@ from noria.oracle.fetching.page import FetchError, Priority
 from noria.oracle.fetching.settings import FetchSettings, InvalidFetchSetting
 from noria.oracle.fetching.target import Target, check_headers, encode_request, parse_url
 from noria.primitives.internet.public_addresses import is_public
-from noria.primitives.system.interfaces import interface_addresses
 from tests.cases import CASES
 from tests.oracle.fetching.offline import PRICE, PUBLIC, PUBLIC_6, Offline, broken
 
@@ -120,14 +119,8 @@ async def test_the_nodes_own_addresses_are_refused(own):
         await Offline([PUBLIC, PUBLIC_6], own_addresses=lambda: ["/dns/a.test/tcp/1", own]).fetch(PRICE)
 
 
-async def test_the_addresses_of_the_interfaces_are_refused(tmp_path, monkeypatch):
-    (tmp_path / "fib_trie").write_text(
-        f"Local:\n  |-- 11.22.33.0\n     /24 link UNICAST\n"
-        f"  |-- {PUBLIC}\n     /32 link UNICAST\n     /32 host LOCAL\n"
-    )
-    (tmp_path / "if_inet6").write_text(f"2e00{1:028x} 02 40 00 80 eth0\n")
-    assert interface_addresses(tmp_path) == [PUBLIC, PUBLIC_6]
-    monkeypatch.setattr(fetcher, "interface_addresses", lambda: interface_addresses(tmp_path))
+async def test_the_addresses_of_the_interfaces_are_refused(monkeypatch):
+    monkeypatch.setattr(fetcher, "interface_addresses", lambda: [PUBLIC, PUBLIC_6])
     with broken("address"):
         await Offline().fetch(PRICE)
 

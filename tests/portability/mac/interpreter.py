@@ -4,11 +4,12 @@
 
 `tests.portability.mac.machine` fills the folder. Its ``bin/python`` runs this file and becomes
 ``sys.executable``, so the simulation also reaches children that start with ``-I -S``. Compiled code, such as
-Noria's extension and uvloop, still sees Linux.
+Noria's extension and uvloop, still sees Linux, and so does psutil, which is compiled for one system.
 """
 
 # Each worker starts through this file, and pathlib would delay it.
 # ruff: noqa: PTH100, PTH109, PTH110, PTH120, PTH123
+import contextlib
 import errno
 import functools
 import importlib
@@ -47,7 +48,9 @@ def refuse_linux_path(path):
     if isinstance(path, str | bytes | os.PathLike):
         name = os.path.normpath(os.fsdecode(path))
         if f"{name}/".startswith(LINUX_FOLDERS):
-            if (module := caller()).startswith("noria."):
+            if (module := caller()).startswith("psutil"):
+                return
+            if module.startswith("noria."):
                 note(f"{module} has tried {name}")
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
 
@@ -100,6 +103,14 @@ def refuse_memory_limits():
         real(kind, limits)
 
     resource.setrlimit = setrlimit
+
+
+def load_psutil():
+    """Import psutil while it can still choose its part for Linux. Under ``-S`` it is not installed."""
+    with contextlib.suppress(ImportError):
+        import psutil
+
+        del psutil.sensors_temperatures
 
 
 def rename_system():
@@ -158,6 +169,7 @@ def run(command):
 def simulate(command):
     with open(f"{FOLDER}/absent.json") as file:
         absent = json.load(file)
+    load_psutil()
     rename_system()
     delete_names(absent)
     refuse_memory_limits()

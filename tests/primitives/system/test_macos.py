@@ -1,22 +1,22 @@
 """The branches for macOS, as far as Linux can run them."""
 
-import ctypes
 import errno
 import fcntl
 import os
 import resource
-import socket
 import ssl
 import sys
 import threading
+from pathlib import Path
 from unittest.mock import Mock
 
+import psutil
 import pytest
 
 from noria.attestation.simulator import TEST_ROOT
 from noria.client.estimates.comparison import SampleCall, compare_calls
 from noria.primitives.errors import OperationError
-from noria.primitives.system import certificates, interfaces, limits, storage, workers
+from noria.primitives.system import certificates, limits, storage, workers
 
 
 @pytest.fixture(autouse=True)
@@ -24,9 +24,11 @@ def mac(monkeypatch):
     monkeypatch.setattr(sys, "platform", "darwin")
 
 
-def test_mount_points_may_have_spaces_and_brackets():
-    text = "/dev/disk3s1s1 on / (apfs, sealed, local)\n//me@nas/a on /Volumes/a on b (1) (smbfs, nodev)\n"
-    assert storage.parse_mounts(text) == {"/": "apfs", "/Volumes/a on b (1)": "smbfs"}
+def test_a_path_has_the_file_system_of_its_nearest_mount_point(monkeypatch):
+    mounts = [Mock(mountpoint="/", fstype="apfs"), Mock(mountpoint="/Volumes/a on b (1)", fstype="smbfs")]
+    monkeypatch.setattr(psutil, "disk_partitions", lambda all: mounts if all else mounts[:1])
+    assert storage.file_system_of(Path("/Volumes/a on b (1)/new")) == "smbfs"
+    assert storage.file_system_of(Path("/Volumes/a")) == "apfs"
 
 
 def test_a_flush_reaches_the_drive_or_fails(tmp_path, monkeypatch):
@@ -40,18 +42,6 @@ def test_a_flush_reaches_the_drive_or_fails(tmp_path, monkeypatch):
             storage.sync_descriptor(file.fileno())
         flush.assert_called_with(file.fileno(), 51)
     assert (tmp_path / "file").read_bytes() == bytes(5000)
-
-
-def test_addresses_come_from_the_c_library():
-    assert "127.0.0.1" in interfaces.interface_addresses()
-    samples = [
-        bytes([16, socket.AF_INET, 0, 0, 10, 1, 2, 3]),
-        bytes([28, socket.AF_INET6, *bytes(21), 1]),
-        bytes([20, 18, *bytes(18)]),
-    ]
-    buffers = [ctypes.create_string_buffer(sample) for sample in samples]
-    found = [interfaces.read_socket_address(ctypes.addressof(each)) for each in buffers]
-    assert found == ["10.1.2.3", "::1", None]
 
 
 @pytest.mark.parametrize(

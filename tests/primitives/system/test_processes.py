@@ -5,14 +5,16 @@ import subprocess
 import sys
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
+import psutil
 import pytest
 
 from noria.market.requester.lifecycle import owner
 from noria.node.devnet.layout import NetworkError
 from noria.node.devnet.processes import read_pid_file, stop_nodes, write_pid_file
 from noria.primitives.system import NeedsLinux, commands, identity, processes, require_linux
-from noria.primitives.system.processes import ENDED, UNKNOWN_START, ProcessLiveness, Usage, start_of, state_of
+from noria.primitives.system.processes import ENDED, UNKNOWN_START, ProcessLiveness, start_of, state_of
 
 
 @pytest.fixture
@@ -65,7 +67,6 @@ def test_a_loop_does_not_start_ps_in_each_round(mac, sleepers, monkeypatch):
 def test_without_ps_a_process_is_unknown(mac, monkeypatch):
     monkeypatch.setattr(commands.shutil, "which", lambda *_, **__: None)
     assert state_of(os.getpid(), 7) is ProcessLiveness.UNKNOWN
-    assert processes.usage_of([os.getpid()]) is None
     assert owner.is_alive(os.getpid(), UNKNOWN_START, machine=identity.this_machine(), noted=0)
 
 
@@ -85,14 +86,14 @@ def test_start_times_of_ps(text, start):
     assert processes.parse_ps_start(text) == start
 
 
-def test_usage_of_both_kinds_of_ps():
-    text = "  412   0:00.25   1024\n99998 123:45.50 2\n      7 01:02:03  3\n 8 2-00:00:01 0\nps: nonsense\n"
-    assert processes.parse_ps_usage(text) == {
-        412: Usage(0.25, 1 << 20),
-        99998: Usage(7425.5, 2048),
-        7: Usage(3723, 3072),
-        8: Usage(172_801, 0),
-    }
+@pytest.mark.parametrize("error", [psutil.NoSuchProcess, psutil.AccessDenied])
+def test_the_usage_of_a_hidden_process_is_unknown_until_it_ends(sleepers, monkeypatch, error):
+    pid = sleepers[0].pid
+    monkeypatch.setattr(psutil, "Process", Mock(side_effect=error(pid)))
+    assert processes.usage_of([pid]) is None
+    sleepers[0].kill()
+    sleepers[0].wait()
+    assert processes.usage_of([pid]) == {}
 
 
 def test_a_job_whose_owner_is_unknown_stays_open(sleepers, monkeypatch):

@@ -12,9 +12,8 @@ from noria.bindings.court.run_time import run_seconds_max
 from noria.bindings.court.values import Answer
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import Error
-from noria.primitives.system.processes import usage_poll_seconds
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program, fresh_worker
-from noria.work.pool.meter import WorkerMeter
+from noria.work.pool.meter import POLL_SECONDS, WorkerMeter
 from noria.work.units.ids import ProgramId, blob_id
 from noria.work.workers import ProgramSource
 
@@ -91,11 +90,11 @@ class WorkerEngines:
         seconds = run_seconds_max(fuel_limit)
         async with fresh_worker(source, self._cache, engine, WALL_FACTOR * seconds) as pool:
             # Processor time excludes the wait for a core, so a busy miner still answers.
-            meter = await WorkerMeter.start(pool)
+            meter = WorkerMeter(pool)
             running = asyncio.wrap_future(pool.submit(source, input, fuel_limit))
             try:
-                while (await asyncio.wait([running], timeout=usage_poll_seconds()))[1]:
-                    if sum(each.processor_seconds for each in await meter.read()) > seconds:
+                while (await asyncio.wait([running], timeout=POLL_SECONDS))[1]:
+                    if sum(each.processor_seconds for each in meter.read()) > seconds:
                         raise NoAnswer(f"its unit needs more than {seconds:.1f} s of processor time")
             finally:
                 running.cancel()

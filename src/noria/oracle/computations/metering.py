@@ -6,8 +6,7 @@ import asyncio
 import math
 
 from noria.primitives.errors import Error
-from noria.primitives.system.processes import usage_poll_seconds
-from noria.work.pool.meter import WorkerMeter
+from noria.work.pool.meter import POLL_SECONDS, WorkerMeter
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 
@@ -29,12 +28,12 @@ async def run_within(
     memory_bytes: float = math.inf,
 ) -> Outcome:
     """Run a unit alone in a pool, and raise `OverLimit` above a processor time or a resident memory."""
-    meter = await WorkerMeter.start(pool)
+    meter = WorkerMeter(pool)
     unit = pool.submit(program, data, fuel, wait_seconds=0)
     done = asyncio.wrap_future(unit)
     try:
-        while (await asyncio.wait([done], timeout=usage_poll_seconds()))[1]:
-            for used, resident in await meter.read():
+        while (await asyncio.wait([done], timeout=POLL_SECONDS))[1]:
+            for used, resident in meter.read():
                 if used > seconds:
                     raise OverLimit(f"more than {seconds:.2g} s of processor time")
                 if resident > memory_bytes:

@@ -1,13 +1,13 @@
 """What differs between Linux and macOS. Portable code names no Linux-only call or path, but asks here.
 
-Linux shows most facts in ``/proc`` and ``/sys``. macOS gives them only through programs such as ``ps`` and
-``sysctl``, which `commands` runs and whose answers it can keep for a while. A feature that exists only on
-Linux calls `require_linux`.
+psutil gives what it can. Linux shows the other facts in ``/proc`` and ``/sys``, and macOS through programs
+such as ``ps`` and ``sysctl``, which `commands` runs and whose answers it can keep for a while. A feature that
+exists only on Linux calls `require_linux`.
 
 - Processes: `processes` looks them up, `identity` names the host and boot in which their ids are valid,
   `environment` reads the inherited variables, and `workers` lets a worker limit itself.
-- Resources: `limits` finds the cores, memory and open files that this process may use, `sensors` reads the
-  load, temperature and battery, and `storage` flushes files and names file systems.
+- Resources: `limits` finds the cores, memory and open files that this process may use, and `storage`
+  flushes files and names file systems.
 - Networks: `interfaces` lists the machine's addresses, `tcp` sets up relayed sockets, and `certificates`
   finds the authorities for HTTPS.
 - `clock` keeps counting while the machine sleeps, and `keyboard` is the one way to ask the user.

@@ -28,14 +28,9 @@ PS_SECONDS: Final = 0.5
 """The least time between two equal questions to ``ps``."""
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _PS_START: Final = re.compile(r"\s*\S+ +\w{3} (\w{3}) +(\d+) (\d+):(\d+):(\d+) (\d{4})\s*")
-# macOS prints minutes:seconds.hundredths, and procps [days-]hours:minutes:seconds.
-_PS_USAGE: Final = re.compile(r"^ *(\d+) +(?:(\d+)-)?(?:(\d+):)?(\d+):(\d+(?:\.\d+)?) +(\d+) *$", re.M)
 # Places in /proc/PID/stat, counted after the command's name.
 _STATE: Final = 0
-_USER_TICKS: Final = 11
-_SYSTEM_TICKS: Final = 12
 _START_TICKS: Final = 19
-_RESIDENT_PAGES: Final = 21
 
 
 class ProcessLiveness(Enum):
@@ -65,7 +60,8 @@ def state_of(pid: int, start: int) -> ProcessLiveness:
 def start_of(pid: int) -> int:
     """Return a process's start time, `ENDED` or `UNKNOWN_START`.
 
-    The time is in clock ticks since the boot on Linux, and in Unix seconds on macOS.
+    The time is in clock ticks since the boot on Linux, and in Unix seconds on macOS. It does not come from
+    psutil, whose answer changes when the clock is set, so that a living process would seem gone.
     """
     if not _exists(pid):
         return ENDED
@@ -96,25 +92,22 @@ def may_work_in(pid: int, folder: Path) -> bool:
 
 
 def usage_of(pids: Collection[int]) -> dict[int, Usage] | None:
-    """Return the usage of those processes that still exist, or None if the system does not answer.
+    """Return the usage of those processes that still exist, or None if the system does not answer."""
+    import psutil
 
-    On macOS this runs ``ps``, so call it in a thread, and at most once in `usage_poll_seconds`.
-    """
-    if is_macos():
-        return _usage_from_ps(pids) if pids else {}
     found = {}
     for pid in pids:
-        if fields := _stat_fields(pid):
-            seconds = (int(fields[_USER_TICKS]) + int(fields[_SYSTEM_TICKS])) / os.sysconf("SC_CLK_TCK")
-            found[pid] = Usage(seconds, int(fields[_RESIDENT_PAGES]) * os.sysconf("SC_PAGE_SIZE"))
-        elif _exists(pid):
-            return None
+        try:
+            process = psutil.Process(pid)
+            times = process.cpu_times()
+            found[pid] = Usage(times.user + times.system, process.memory_info().rss)
+        except psutil.ZombieProcess:
+            continue
+        except (psutil.Error, OSError):
+            # psutil also reports a process that ``/proc`` hides as ended.
+            if _exists(pid):
+                return None
     return found
-
-
-def usage_poll_seconds() -> float:
-    """Return the pause between two calls of `usage_of` that costs little on this system."""
-    return PS_SECONDS if is_macos() else 0.05
 
 
 def parse_ps_start(text: str) -> int:
@@ -128,15 +121,6 @@ def parse_ps_start(text: str) -> int:
             seconds = int(datetime(year, month, day, hour, minute, second, tzinfo=UTC).timestamp())
             return seconds if seconds > 0 else UNKNOWN_START
     return UNKNOWN_START
-
-
-def parse_ps_usage(text: str) -> dict[int, Usage]:
-    """Read the columns ``pid``, ``time`` and ``rss``, which is in KiB."""
-    found = {}
-    for pid, days, hours, minutes, seconds, kibibytes in _PS_USAGE.findall(text):
-        whole_minutes = (int(days or 0) * 24 + int(hours or 0)) * 60 + int(minutes)
-        found[int(pid)] = Usage(whole_minutes * 60 + float(seconds), int(kibibytes) << 10)
-    return found
 
 
 def _exists(pid: int) -> bool:
@@ -159,11 +143,6 @@ def _start_from_ps(pid: int) -> int:
     return parse_ps_start(text or "")
 
 
-def _usage_from_ps(pids: Collection[int]) -> dict[int, Usage] | None:
-    text = output_of("ps", "-o", "pid=", "-o", "time=", "-o", "rss=", "-p", ",".join(map(str, pids)))
-    return parse_ps_usage(text or "") or None
-
-
 def _start_from_proc(pid: int) -> int:
     if not (fields := _stat_fields(pid)):
         return UNKNOWN_START
@@ -178,4 +157,4 @@ def _stat_fields(pid: int) -> list[bytes]:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except OSError:
         return []
-    return fields if len(fields) > _RESIDENT_PAGES else []
+    return fields if len(fields) > _START_TICKS else []

@@ -15,11 +15,9 @@ from noria.primitives.system import is_macos
 O_PATH: Final = 0o10000000
 """For jails: Linux's flag, which conda's Python lacks."""
 O_NOATIME: Final = 0o1000000
-MOUNTS_SECONDS: Final = 5.0
 _MOUNTS: Final = Path("/proc/self/mounts")
 _F_FULLFSYNC: Final = 51
 _UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY, errno.ENODEV})
-_MOUNT_LINE: Final = re.compile(r"^.*? on (/.*) \(([^,()\n]+)[^()\n]*\)$", re.MULTILINE)
 
 
 def sync_descriptor(descriptor: int) -> None:
@@ -51,16 +49,11 @@ def file_system_of(path: Path) -> str:
     return next((kinds[str(each)] for each in (real, *real.parents) if str(each) in kinds), "")
 
 
-def parse_mounts(text: str) -> dict[str, str]:
-    """Return the kind at each mount point, from lines such as ``//me@nas/a on /Volumes/a (smbfs, nodev)``."""
-    return dict(_MOUNT_LINE.findall(text))
-
-
 def _mac_mounts() -> dict[str, str]:
-    # Workers import this module, and would start more slowly with `subprocess`.
-    from noria.primitives.system.commands import output_of
+    # Jails import this module, and have only Python's own library.
+    import psutil
 
-    return parse_mounts(output_of("mount", keep_seconds=MOUNTS_SECONDS) or "")
+    return {mount.mountpoint: mount.fstype for mount in psutil.disk_partitions(all=True)}
 
 
 def _linux_mounts() -> dict[str, str]:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Final
 
-from noria.primitives.system import is_linux
 from noria.primitives.system.processes import Usage, usage_of
 
 if TYPE_CHECKING:
     from noria.work.workers import WorkerPool
+
+POLL_SECONDS: Final = 0.05
+"""A pause between two readings that costs little."""
 
 
 class WorkerMeter:
@@ -21,18 +22,11 @@ class WorkerMeter:
     def __init__(self, pool: WorkerPool) -> None:
         self._pool = pool
         self._before: dict[int, Usage] | None = None
+        self.read()
 
-    @classmethod
-    async def start(cls, pool: WorkerPool) -> Self:
-        """Return a meter that counts from now."""
-        meter = cls(pool)
-        await meter.read()
-        return meter
-
-    async def read(self) -> list[Usage]:
+    def read(self) -> list[Usage]:
         """Return each live worker's processor time since the start, and its present memory."""
-        pids = list(self._pool.process_ids())
-        now = usage_of(pids) if is_linux() else await asyncio.to_thread(usage_of, pids)
+        now = usage_of(list(self._pool.process_ids()))
         if now is None:
             return []
         if self._before is None:
