@@ -27,7 +27,7 @@ CALLS = [(1, [3], {}), (2, [3, 3], {}), (3, [], {"x": 2, "name": "Zoë"}), (5, [
 
 
 @pytest.mark.parametrize("name", ["a.jsonl", "a.json", "a.txt", "a", "a.csv"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_json_lines_are_the_same_calls_however_they_are_saved(
     tmp_path: Path, name: str, encoding: str, end: str
@@ -95,13 +95,9 @@ def test_a_document_with_a_fault_says_where(tmp_path: Path, text: str, words: st
 
 
 def test_a_damaged_line_harms_no_other(tmp_path: Path) -> None:
-    assert [number for number, *_ in calls(tmp_path, b'"\xe9"\n"\xc3\xa9"\n', "a.jsonl")] == [1, 2]
-    data = '"é"\n'.encode() + b'"\xe9"\nnot json\n{x: 1}\n3\n'
-    found = calls(tmp_path, data, "a.jsonl")
-    assert [found[0], found[-1]] == [(1, ["é"], {}), (5, [3], {})]
-    assert [error.partition(":")[0] for _, [error], _ in found[1:-1]] == ["the line is not UTF-8"] + [
-        "the line is not JSON"
-    ] * 2
+    found = calls(tmp_path, '"é"\nnot json\n{x: 1}\n3\n', "a.jsonl")
+    assert [found[0], found[-1]] == [(1, ["é"], {}), (4, [3], {})]
+    assert [error.partition(":")[0] for _, [error], _ in found[1:-1]] == ["the line is not JSON"] * 2
     assert [number for number, *_ in calls(tmp_path, "oops\n3\n4\n", "a")] == [1, 2, 3]
 
 
@@ -264,12 +260,11 @@ def test_excel_leaves_out_empty_last_columns(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["a.csv", "a.jsonl", "a", "a.json"])
-def test_another_code_page_is_reported_once_with_what_it_may_be(tmp_path: Path, name: str) -> None:
+def test_another_code_page_is_refused_until_it_is_named(tmp_path: Path, name: str) -> None:
     text = {"a.csv": TABLE, "a.json": '[\n"Zoë"\n]\n'}.get(name, LINES)
     with pytest.raises(OperationError) as caught:
         calls(tmp_path, text.encode("cp1252"), name)
-    assert "is not UTF-8: line" in str(caught.value)
-    assert "'Zoë" in str(caught.value)
+    assert f"line {3 if text == LINES else 2} is not UTF-8" in str(caught.value)
     assert "--encoding cp1252" in str(caught.value)
     assert calls(tmp_path, text.encode("cp1252"), name, encoding="cp1252") == calls(tmp_path, text, name)
 
@@ -279,7 +274,9 @@ def test_another_code_page_is_reported_once_with_what_it_may_be(tmp_path: Path, 
     [
         (b"PK\x03\x04" + bytes(100), {}, "workbook"),
         (b"\x1f\x8b\x08" + bytes(100), {}, "gunzip"),
-        (bytes(range(256)), {}, "not a text file"),
+        (bytes(range(256)), {}, "line 1 has a null character"),
+        (b"1\x002\x003\x00", {}, "line 1 has a null character"),
+        (b'"\xc3\xa9"\n"\xe9"\n', {}, "line 2 is not UTF-8"),
         (b"x\n1\n", {"encoding": "klingon"}, "--encoding klingon"),
         (b"x\n1\n", {"encoding": "hex"}, "--encoding hex"),
         (b"x\n1\n", {"texts": ["y"]}, "--text y"),
@@ -292,6 +289,13 @@ def test_an_invalid_input_is_refused_with_a_remedy(
     with pytest.raises(OperationError) as caught:
         calls(tmp_path, data, **reading)
     assert words in str(caught.value)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf_16_without_a_mark_is_refused_until_it_is_named(tmp_path: Path, encoding: str) -> None:
+    with pytest.raises(OperationError, match=r"line 1 has a null character.* --encoding utf-16"):
+        calls(tmp_path, LINES.encode(encoding), "a.jsonl")
+    assert calls(tmp_path, LINES.encode(encoding), "a.jsonl", encoding=encoding) == CALLS
 
 
 def test_empty_input_gives_no_calls(tmp_path: Path) -> None:

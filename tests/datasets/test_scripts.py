@@ -25,7 +25,7 @@ def read(folder, source: str | bytes) -> bytes:
         ("# harmless\rleak()", "000D"),
         ("# harmless\r\r\nleak()", "000D"),
         ("\fleak()", "000C"),
-        ("x = '\0'", "0000"),
+        ("x = '\0'", "null character"),
         ("# a\u2028return", "2028"),
         ("# a\x85return", "0085"),
         ("x = 'user\u202e \u2066'", "202E"),
@@ -62,14 +62,15 @@ def test_a_coding_declaration_cannot_change_the_text(tmp_path, start, name):
 def test_windows_and_e_mail_do_not_change_the_hash(tmp_path):
     for text in (MAIN, "\ufeff" + MAIN.replace("\n", "\r\n"), MAIN.rstrip(), MAIN + "\r\n\r\n"):
         assert read(tmp_path, text) == MAIN.encode()
+    assert read(tmp_path, MAIN.encode("utf-16")) == MAIN.encode()
     assert script_hash(MAIN.encode()) != script_hash(read(tmp_path, MAIN + "#"))
 
 
 @pytest.mark.parametrize(
     ("source", "cause"),
     [
-        (MAIN.encode("utf-16"), "save it as UTF-8"),
-        ("def main(): 'é'".encode("cp1252"), "save it as UTF-8"),
+        (MAIN.encode("utf-16-le"), "null character"),
+        ("def main(): 'é'".encode("cp1252"), "line 1 is not UTF-8"),
         ("", "exactly one"),
         ("async def main(): pass", "exactly one"),
         (MAIN * 2, "exactly one"),

@@ -259,7 +259,7 @@ def test_variables_are_read_as_people_save_them(encoding: str) -> None:
 @pytest.mark.parametrize("line", ["secret", 'B="secret', "B='a' secret", "B=${secret}", "B=secret\0"])
 def test_a_bad_variable_is_named_without_its_value(line: str) -> None:
     write({"env": f"A=1\n\n{line}"})
-    with pytest.raises(CannotHost, match=r"line 3 of env|B in env") as caught:
+    with pytest.raises(CannotHost, match=r"line 3 of env|env, line 3|B in env") as caught:
         read_variables(Path("env"))
     assert "secret" not in str(caught.value)
 

@@ -36,11 +36,11 @@ from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import Error
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.sum_tree import SumTreeError
-from noria.primitives.text import as_utf8
 from noria.primitives.types import HASH_BYTES, ZERO_HASH, Address, Hash32, Wei
 from noria.work.files.manifest import FolderId, folder_program
 from noria.work.units.batches import BatchCommitment, BatchError, decode_proof, verify
@@ -299,7 +299,7 @@ def verify_receipt(data: bytes, name: str = "the receipt") -> CheckedFile:
     if len(data) > FILE_BYTES_MAX:
         raise InvalidReceiptFile(f"{name} is longer than {FILE_BYTES_MAX} bytes, the limit for receipt files")
     try:
-        file = msgspec.json.decode(as_utf8(data), type=ReceiptFileJson)
+        file = msgspec.json.decode(decode_text(data), type=ReceiptFileJson)
         if file.format != FORMAT:
             raise ValueError(f"its format is {file.format[:40]!r}, not {FORMAT!r}")
         if not 1 <= len(file.replicas) <= REPLICAS_MAX:

@@ -20,11 +20,12 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec.structs import replace
 
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.file_lock import wait_for_lock
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hashes import blake3
-from noria.primitives.text import as_utf8, one_line
+from noria.primitives.text import one_line
 from noria.primitives.times import DAY_SECONDS, format_time
 
 CORES_MAX: Final = 1_024
@@ -139,7 +140,7 @@ def read_ticket(path: Path) -> Ticket:
         raise InvalidTicketFile(
             f"the ticket {path} cannot be read: {error.strerror}; check the path"
         ) from None
-    text = "".join(as_utf8(data).decode(errors="replace").split())
+    text = "".join(decode_text(data, is_lossy=True).split())
     if text.count(f"{FORMAT},") > 1:
         raise InvalidTicketFile(f"{path} holds several tickets: keep one")
     found = _TICKET.search(text)

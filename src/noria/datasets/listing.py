@@ -16,9 +16,9 @@ from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import set_id
 from noria.datasets.hub.views import Published
 from noria.datasets.wording import COMMAND, Wording
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.hashes import blake3
-from noria.primitives.text import as_utf8
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import FILES_MAX
 from noria.work.files.paths import InvalidPath, check_paths
@@ -140,7 +140,7 @@ def read_listing(path: Path) -> Listing:
     try:
         if len(data) > FILE_BYTES_MAX:
             raise ValueError("it is too long")
-        listing = msgspec.json.decode(as_utf8(data), type=Listing)
+        listing = msgspec.json.decode(decode_text(data), type=Listing)
         check_names(listing.sample)
         if listing.tables and listing.tables.file not in listing.sample:
             raise ValueError("its sample lacks the file for tables")

@@ -105,7 +105,7 @@ class _DataFile:
 
     def read(self) -> Iterator[StreamedTable]:
         try:
-            for table in read_tables(self.name, self.path):
+            for table in read_tables(self.name, self.path, is_new=True):
                 if table.columns:
                     self.tables.append((table, header_of(table)))
                     yield table

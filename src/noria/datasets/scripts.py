@@ -17,6 +17,7 @@ from noria.datasets.arguments import canonical
 from noria.datasets.errors import DataError
 from noria.datasets.wording import COMMAND, Wording
 from noria.functions.capture.analysis.clocks import reads_date_of_records
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.types import Hash32
@@ -51,11 +52,11 @@ def read_approvable(path: Path) -> bytes:
             data = file.read(SCRIPT_BYTES_MAX + 1)
         if len(data) > SCRIPT_BYTES_MAX:
             raise BadScript(f"{path} is longer than 1 MiB: shorten the script")
-        text = data.decode("utf-8-sig").replace("\r\n", "\n").rstrip("\n") + "\n"
+        text = decode_text(data).replace("\r\n", "\n").rstrip("\n") + "\n"
     except OSError as error:
         raise BadScript(f"cannot read {path}: {error.strerror}") from error
-    except UnicodeDecodeError:
-        raise BadScript(f"{path} is in another encoding: save it as UTF-8") from None
+    except UndecodableText as error:
+        raise BadScript(f"{path}, {error}") from None
     try:
         _check_text(text)
         _check_tree(parse_quietly(text))

@@ -9,8 +9,8 @@ from typing import Final
 
 from noria.attestation.collateral import Collateral
 from noria.attestation.quotes import trim_quote
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.errors import BadArgument
-from noria.primitives.text import as_utf8
 
 _MAX_FILE_BYTES: Final = 1 << 20
 
@@ -38,10 +38,9 @@ def _content(path: Path) -> bytes | str:
     if len(data) > _MAX_FILE_BYTES:
         raise BadArgument(f"{path} is larger than 1 MiB, so it is neither a quote nor collateral")
     try:
-        text = as_utf8(data).decode()
-    except UnicodeDecodeError:
+        return decode_text(data).strip()
+    except UndecodableText:
         return data
-    return data if "\0" in text else text.strip()
 
 
 def _binary(content: bytes | str, path: Path, what: str) -> bytes:

@@ -21,11 +21,11 @@ import msgspec
 
 from noria._core import InvalidKey, private_key_address
 from noria.primitives.addresses import checksum_address, parse_address
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
-from noria.primitives.text import as_utf8
 from noria.primitives.types import Address
 
 if TYPE_CHECKING:
@@ -400,7 +400,7 @@ def _check_key_file(data: bytes, name: str) -> None:
     if len(data) > MAX_KEY_FILE_BYTES:
         raise CorruptKeyFile(f"{name} is larger than {MAX_KEY_FILE_BYTES} bytes: not a key file")
     try:
-        file = msgspec.json.decode(as_utf8(data), type=_KeyFile)
+        file = msgspec.json.decode(decode_text(data), type=_KeyFile)
         if file.address:
             parse_address("0x" + file.address.removeprefix("0x"), check_capitals=False)
     except (ValueError, RecursionError) as error:

@@ -13,8 +13,8 @@ from typing import Any, Final
 from noria.node.config import NodeConfig
 from noria.node.config_sources import DENY_LISTS, HIDDEN, file_settings, is_unset
 from noria.node.errors import InvalidConfiguration
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.files import PRIVATE, write_atomically
-from noria.primitives.text import as_utf8
 
 LIMITS: Final = (
     "job_workers",
@@ -73,7 +73,7 @@ def write_settings(file: Path, changes: Mapping[str, Any]) -> None:
     wanted = {name: value for name, value in {**read_settings(file), **changes}.items() if value is not None}
     added = [f"{_line(name, value)}\n" for name, value in changes.items() if value is not None]
     try:
-        old = as_utf8(file.read_bytes()).decode() if file.exists() else ""
+        old = decode_text(file.read_bytes()) if file.exists() else ""
         kept = [text for text in _statements(old) if changes.keys().isdisjoint(tomllib.loads(text))]
         # Keys that follow a table would belong to it.
         new = "".join([*added, *kept])

@@ -15,7 +15,7 @@ from typing import Any, Final, get_type_hints
 
 from noria.node.config import LIST_MAX, NodeConfig
 from noria.node.errors import InvalidConfiguration, InvalidSetting
-from noria.primitives.text import as_utf8
+from noria.primitives.decoding import UndecodableText, decode_text
 
 ENVIRONMENT_PREFIX: Final = "NORIA_"
 PASSWORD_VARIABLE: Final = f"{ENVIRONMENT_PREFIX}PASSWORD_FILE"
@@ -150,10 +150,10 @@ def _file(path: Path | None) -> dict[str, Any]:
             data = file.read(CONFIG_BYTES_MAX + 1)
         if len(data) > CONFIG_BYTES_MAX:
             raise InvalidConfiguration(f"{path}: is longer than {CONFIG_BYTES_MAX} bytes")
-        return tomllib.loads(as_utf8(data).decode())
+        return tomllib.loads(decode_text(data))
     except OSError as error:
         raise InvalidConfiguration(f"{path}: cannot be read ({error.strerror})") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError) as error:
+    except (tomllib.TOMLDecodeError, UndecodableText, RecursionError) as error:
         raise InvalidConfiguration(f"{path}: invalid TOML: {error}") from None
 
 

@@ -4,7 +4,8 @@ This is the lowest layer, which imports no other package of Noria. Each module c
 
 - Values of the protocol: `hashes`, `keys`, `addresses`, `rlp`, and `sum_tree`, the Merkle tree of a batch.
   Byte strings stay plain `bytes`, and `types` gives them distinct types for the type checker.
-- Text in both directions: `amounts`, `hexes`, `sizes`, `times`, `formatting` and `text`.
+- Text in both directions: `amounts`, `hexes`, `sizes`, `times`, `formatting` and `text`. `decoding` turns
+  a user's bytes into text.
 - Errors: `errors` has the base classes.
 - Retries and untrusted input: `backoff`, `json_limits` and `seals`.
 - Other machines: `releases` says how old their Noria may be.

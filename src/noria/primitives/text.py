@@ -1,20 +1,6 @@
-"""Text from outside: files as editors save them, and another party's words on a terminal or in a log."""
+"""Makes another party's words safe for a terminal or a log."""
 
-import codecs
 import json
-from contextlib import suppress
-
-
-def as_utf8(data: bytes) -> bytes:
-    """Return a text file as UTF-8 without a byte-order mark, which Windows editors and shells add.
-
-    Data without a mark, or with a mark that it does not obey, is left for the caller's parser to judge.
-    """
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)):
-        is_utf32 = data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE))
-        with suppress(UnicodeDecodeError):
-            return data.decode("utf-32" if is_utf32 else "utf-16").encode()
-    return data.removeprefix(codecs.BOM_UTF8)
 
 
 def printable(text: str) -> str:

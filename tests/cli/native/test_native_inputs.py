@@ -26,7 +26,6 @@ SAVED = {
     "plain": "\n".join(TEXTS).encode(),
     "windows": "\r\n".join([*TEXTS, "\x1a"]).encode("utf-8-sig"),
     "powershell": "\r\n".join([*TEXTS, ""]).encode("utf-16"),
-    "without a mark": "\n".join(TEXTS).encode("utf-16-le"),
     "old mac": "\r".join(TEXTS).encode(),
     "padded": "".join(f"\n \n\t{text} \n" for text in TEXTS).encode(),
     "joined": b"".join(f"{text}\n".encode("utf-8-sig") for text in TEXTS),
@@ -52,12 +51,14 @@ def test_a_line_is_the_text_of_one_argument(form: str) -> None:
     [
         (b"\n \n", "has no lines"),
         ("Zoë\n".encode("cp1252"), "--encoding cp1252"),
-        (b"a fine line\nand a\0null\n", "line 2 .* null character"),
+        (b"a fine line\nand a\0null\n", "line 2 has a null character"),
         (b"1\n" + b"x" * 200_000, "line 2 .* at most 131,072 bytes"),
-        (b"\xed\xa0\x80", "line 1 .* cannot be sent"),
-        ("12".encode("utf-16")[:-1], "is not utf-16"),
+        (b"\xed\xa0\x80", "line 1 is not UTF-8"),
+        (b"1\x002\x003\x00", "line 1 has a null character"),
+        ("1\n2\n".encode("utf-16-le"), "--encoding utf-16-le"),
+        ("12".encode("utf-16")[:-1], "is not UTF-16"),
     ],
-    ids=["empty", "code page", "null", "long", "surrogate", "cut"],
+    ids=["empty", "code page", "null", "long", "surrogate", "null-separated", "no mark", "cut"],
 )
 def test_a_bad_map_is_refused_whole(data: bytes, words: str) -> None:
     Path("map.txt").write_bytes(data)

@@ -321,7 +321,7 @@ def test_mistakes_on_the_command_line_are_reported(
         (b"1 2", "not JSON"),
         (b"[1,]", "not JSON"),
         (b"'a'", "not JSON"),
-        (b"\xff", "UTF-8"),
+        (b"\xff", "utf-8"),
         (b'[{"a": 1, "a": 1}]', "'a' is a duplicate key"),
         (b"[" * 200_000, "nested too deeply"),
         (b"1" * 5000, "not JSON"),

@@ -25,9 +25,7 @@ def workbook(text: str) -> bytes:
 FORMS = {
     "utf-8": str.encode,
     "mark": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
-    "cp1252": lambda text: text.replace("\n", "\r").encode("cp1252"),
     "utf-16": lambda text: text.replace(",", "\t").encode("utf-16"),
-    "utf-16-be": lambda text: text.encode("utf-16-be"),
     "semicolons": lambda text: text.replace(",", ";").replace(".", ",").encode(),
     "gzip": lambda text: gzip.compress(text.encode()),
     "xlsx": workbook,
@@ -53,11 +51,23 @@ def test_an_invented_sample_in_the_datas_form_takes_its_name(check, form):
             check(FORMS[form](REAL), FORMS[other](INVENTED))
 
 
-def test_a_sample_in_ascii_hides_a_code_page(check):
-    plain = HEADER + "Ann,1,2.5\n"
-    assert check(REAL, plain)[1] == check(HEADER + "Bob,3,4.5", INVENTED)[1] == []
-    with pytest.raises(BadSample, match="with a letter such as é"):
-        check((HEADER + "Bob,3,4.5\n" * 9000 + "é,1,2").encode("cp1252"), plain)
+def test_ascii_fits_utf_8(check):
+    assert check(REAL, HEADER + "Ann,1,2.5\n")[1] == check(HEADER + "Bob,3,4.5", INVENTED)[1] == []
+
+
+@pytest.mark.parametrize(
+    ("data", "invented", "words"),
+    [
+        ((HEADER + "Bob,3,4.5\n" * 20_000 + "é,1,2").encode("cp1252"), INVENTED, "line 20002 is not UTF-8"),
+        (REAL, (HEADER + "é,1,2").encode("cp1252"), "invented.csv, line 2 is not UTF-8"),
+        (REAL.encode("utf-16-be"), INVENTED, "line 1 has a null character"),
+        (b"1\x002\x003\x00", INVENTED, "line 1 has a null character"),
+    ],
+    ids=["data", "sample", "no mark", "null-separated"],
+)
+def test_the_encoding_of_new_data_is_never_guessed(check, data, invented, words):
+    with pytest.raises(DataError, match=f"{words}: save the text as UTF-8"):
+        check(data, invented)
 
 
 def test_only_a_header_may_be_shared(check):

@@ -118,7 +118,7 @@ def german(rows):
         [*row[:3], f"{date.fromisoformat(row[3]):%d.%m.%Y}", *row[4:7], row[7].replace(".", ",")]
         for row in rows
     ]
-    return ("Station 7\n" + to_csv([HEADER, *rows], ";")).replace("\n", "\r\n").encode("cp1252")
+    return ("Station 7\n" + to_csv([HEADER, *rows], ";")).replace("\n", "\r\n").encode()
 
 
 def typed(rows):
@@ -139,7 +139,7 @@ def zipped(rows):
 
 
 HEADER, *ROWS = table(patients, 1, 300)
-GERMAN = {"sep": ";", "decimal": ",", "encoding": "cp1252", "skiprows": 1}
+GERMAN = {"sep": ";", "decimal": ",", "skiprows": 1}
 FILES = {
     "german.csv": (german, "read_csv", GERMAN | {"parse_dates": ["birth"], "date_format": "%d.%m.%Y"}),
     "wide.txt": (
@@ -172,13 +172,16 @@ def test_pandas_reads_the_sample_as_it_reads_the_data(invent, tmp_path, name):
     assert sample.isna().any().to_dict() == real.isna().any().to_dict()
 
 
-def test_quotes_zeros_and_any_code_page_are_kept_but_no_title(invent):
+def test_no_sample_is_invented_for_a_code_page(invent):
+    with pytest.raises(DataError, match="line 2 is not UTF-8: save the text as UTF-8"):
+        invent("ward\n内科\n".encode("shift_jis"))
+
+
+def test_quotes_zeros_and_any_script_are_kept_but_no_title(invent):
     wards = "内科", "眼科"
     lines = [f'"{row[4]}",{row[0]}.0,"{wards[int(row[0]) % 2]}"\n' for row in ROWS]
-    content = invent(("# For Zebulon\nzip,number,ward\n" + "".join(lines)).encode("shift_jis")).files[
-        "data.csv"
-    ]
-    title, _, *lines = content.decode("shift_jis").splitlines()
+    content = invent(("# For Zebulon\nzip,number,ward\n" + "".join(lines)).encode()).files["data.csv"]
+    title, _, *lines = content.decode().splitlines()
     assert title == "# Invented records"
     cells = [line.split(",") for line in lines]
     assert {(len(zip), number[-2:], ward) for zip, number, ward in cells} == {

@@ -148,7 +148,7 @@ def test_the_protocols_addresses_cannot_be_given_away(contract: Any) -> None:
         (b"{", "not JSON"),
         (b"[]", "Expected `object`, got `array`"),
         (b"null", "Expected `object`, got `null`"),
-        (b"\xff", r"not UTF-8 text \(byte 0\)"),
+        (b"\xff", "line 1 is not UTF-8"),
         (b'{"chain_id": NaN}', "NaN is not a valid JSON number"),
         (b'{"chain_id": -Infinity}', "-Infinity is not a valid JSON number"),
         (b'{"chain_id": 1' + b"0" * 5000 + b"}", "not JSON"),

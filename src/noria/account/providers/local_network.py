@@ -11,8 +11,8 @@ import msgspec
 
 from noria.account.providers.node_url import DEFAULT_URL, InvalidUrl, socket_url
 from noria.account.providers.saved_network import GroupNetwork, SavedNetworkError, load_network
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.errors import Error
-from noria.primitives.text import as_utf8
 
 NODE_VARIABLE: Final = "NORIA_NODE"
 """Environment variable that names a node's URL, or the folder of a network."""
@@ -167,7 +167,7 @@ def _read_pointer(file: Path) -> Path | None:
 def _nodes(folder: Path) -> list[str]:
     try:
         with (folder / FILE).open("rb") as file:
-            found = msgspec.json.decode(as_utf8(file.read(FILE_BYTES_MAX)), type=_LocalNetworkFile)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+            found = msgspec.json.decode(decode_text(file.read(FILE_BYTES_MAX)), type=_LocalNetworkFile)
+    except (OSError, msgspec.MsgspecError, UndecodableText):
         return []
     return [f"http://127.0.0.1:{node.rpc_port}" for node in found.nodes if 0 < node.rpc_port < 65536]

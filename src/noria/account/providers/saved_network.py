@@ -12,10 +12,10 @@ import msgspec
 
 from noria.account.providers.node_url import socket_url
 from noria.market.sponsorship import Sponsor
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.file_lock import wait_for_lock
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.errors import Error
-from noria.primitives.text import as_utf8
 from noria.primitives.types import HASH_BYTES
 
 FILE: Final = "group-network.json"
@@ -163,7 +163,7 @@ def forget_network() -> None:
 
 
 def _decode(data: bytes) -> GroupNetwork:
-    network = msgspec.json.decode(as_utf8(data), type=GroupNetwork)
+    network = msgspec.json.decode(decode_text(data), type=GroupNetwork)
     if len(network.genesis_root) != HASH_BYTES or len(network.fund_key) not in (0, KEY_BYTES):
         raise ValueError("its genesis root or its fund's key has the wrong length")
     if not network.name.isprintable():

@@ -5,7 +5,7 @@ results. So the reader infers what it safely can, warns of what is doubtful, and
 with the option that settles it. Each input becomes the arguments of one *call*.
 
 - `reading` opens the input, and decides on its kind from its first bytes and its suffix.
-- `encodings` finds the encoding. It never guesses a code page.
+- `encodings` turns the input into UTF-8. It never guesses an encoding.
 - `parameters` reads the function's signature, which helps to find a header and to settle ambiguities.
 - `json_values` streams JSON, and `json_tables` recognises the tables that pandas saves as one object.
 - `table_layout` finds a table's separator and header, `columns` infers each column's type, and `tables`

@@ -1,28 +1,19 @@
-"""Encoding detection for input files. Byte-order marks are honoured; code pages are never guessed."""
+"""Reads a map's input in the user's encoding, so that the parsers see only UTF-8."""
 
 from __future__ import annotations
 
-import codecs
-import re
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from io import TextIOWrapper
+import io
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import chain
 from typing import BinaryIO, Final
 
-from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
+from noria.batch.inputs.errors import InputError
+from noria.primitives.decoding import UTF8, UndecodableText, decode_pieces, encoding_of
 from noria.primitives.errors import BadArgument
 
-UTF8: Final = "utf-8"
-CHUNK_BYTES: Final = 1 << 20
-
-_MARKS: Final = (
-    (codecs.BOM_UTF8, UTF8),
-    # Check UTF-32 first: its byte-order mark starts with UTF-16's.
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
+_PIECE_BYTES: Final = 1 << 16
 _BINARY: Final = (
     (b"PK\x03\x04", "a workbook or a zip archive: save the sheet as CSV UTF-8"),
     (b"\xd0\xcf\x11\xe0", "an Excel workbook: save the sheet as CSV UTF-8"),
@@ -31,142 +22,97 @@ _BINARY: Final = (
     (b"\xfd7zXZ", "compressed with xz: unpack it"),
     (b"(\xb5/\xfd", "compressed with zstd: unpack it"),
 )
-_CODE_PAGES: Final = ("cp1252", "cp1250", "cp1251", "cp1253", "cp932", "gb18030", "cp949")
-"""The most common legacy Windows code pages."""
-_OTHER_CONTROLS: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 
 
-def find_encoding(head: bytes, given: str | None, name: str) -> tuple[str, int]:
-    """Detect a file's encoding.
-
-    Parameters
-    ----------
-    head
-        The first bytes of the file.
-    given
-        The value of ``--encoding``, if any.
-    name
-        File name for error messages.
-
-    Returns
-    -------
-    tuple of str and int
-        The encoding, and the length of the byte-order mark in bytes.
+def read_text(stream: BinaryIO, name: str, given: str | None) -> Iterator[str]:
+    """Yield an input's text as it arrives. `given` is the value of ``--encoding``.
 
     Raises
     ------
     BadArgument
         If Python does not know the encoding.
     InputError
-        If the file is not text.
+        If the input is not text in its encoding.
     """
-    if given is not None:
-        try:
-            with suppress(UnicodeError):
-                b" ".decode(given)
-        except LookupError:
-            raise BadArgument(
-                f"--encoding {given} is unknown: use a name such as cp1252, latin-1 or utf-16"
-            ) from None
-    for mark, encoding in _MARKS:
-        if head.startswith(mark):
-            return encoding, len(mark)
+    try:
+        with suppress(UnicodeError):
+            b" ".decode(given or UTF8)
+    except LookupError:
+        raise BadArgument(
+            f"--encoding {given} is unknown: use a name such as cp1252, latin-1 or utf-16-le"
+        ) from None
+    pieces = pieces_of(stream)
+    head = next(pieces, b"")
     for beginning, advice in _BINARY:
         if head.startswith(beginning):
             raise InputError(f"{name} is {advice}")
-    if given is not None:
-        return codecs.lookup(given).name, 0
-    for encoding, zeros, letters in (("utf-16-le", 1, 0), ("utf-16-be", 0, 1)):
-        # Text in the Latin alphabet has a zero in every second byte.
-        if len(head) > 3 and 0 not in head[letters:64:2] and head[zeros:64:2].count(0) > len(head[:64]) // 3:
-            return encoding, 0
-    if len(_OTHER_CONTROLS.findall(head)) * 10 > len(head):
-        raise InputError(f"{name} is not a text file: save it as JSON Lines or CSV in UTF-8")
-    return UTF8, 0
+    try:
+        yield from decode_pieces(chain([head], pieces), given, has_option=True)
+    except UndecodableText as error:
+        raise InputError(f"{name}, {error}") from None
+
+
+def in_utf8(stack: ExitStack, stream: BinaryIO, name: str, given: str | None) -> BinaryIO:
+    """Return an input in UTF-8 without a byte-order mark. It raises the errors of `read_text`.
+
+    A file is checked whole before its first call, but a pipe only as it arrives.
+    """
+    pieces = (text.encode(UTF8, "surrogatepass") for text in read_text(stream, name, given))
+    if not stream.seekable():
+        return pipe_of(pieces)
+    start = stream.tell()
+    encoding, mark_bytes = encoding_of(stream.read(_PIECE_BYTES), given)
+    stream.seek(start)
+    if encoding != UTF8:
+        return spooled(stack, pieces)
+    for _ in pieces:
+        pass
+    stream.seek(start + mark_bytes)
+    return stream
+
+
+def spooled(stack: ExitStack, pieces: Iterable[bytes]) -> BinaryIO:
+    """Return a temporary file with these bytes."""
+    file = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+    file.writelines(pieces)
+    file.seek(0)
+    return file
+
+
+def pieces_of(stream: BinaryIO) -> Iterator[bytes]:
+    """Yield the bytes that are available, so that a line of a pipe never waits for the next one."""
+    return iter(lambda: stream.read1(_PIECE_BYTES), b"")  # type: ignore[attr-defined]
+
+
+def pipe_of(pieces: Iterable[bytes]) -> BinaryIO:
+    """Return a stream that takes each piece only when its reader needs it."""
+    return io.BufferedReader(_PieceStream(pieces), _PIECE_BYTES)
+
+
+class _PieceStream(io.RawIOBase):
+    """A raw stream of the bytes that an iterator yields."""
+
+    def __init__(self, pieces: Iterable[bytes]) -> None:
+        self._pieces = filter(None, pieces)
+        self._rest = b""
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
+        piece = self._rest or next(self._pieces, b"")
+        data, self._rest = piece[: len(buffer)], piece[len(buffer) :]
+        buffer[: len(data)] = data
+        return len(data)
 
 
 @contextmanager
-def as_text(stream: BinaryIO, encoding: str) -> Iterator[TextIOWrapper]:
-    """Read the rest of a stream as text with universal newlines, leaving the stream open."""
-    # JSON may contain lone surrogates. Let them through here; encoding the call rejects them.
-    errors = "surrogatepass" if encoding.startswith("utf-") else "strict"
-    text = TextIOWrapper(stream, encoding, errors, newline=None)
+def as_text(stream: BinaryIO) -> Iterator[io.TextIOWrapper]:
+    """Read the rest of a stream from `in_utf8` with universal newlines, leaving the stream open."""
+    # If a file changes after its check, a bad byte becomes a lone surrogate, which no call can carry.
+    text = io.TextIOWrapper(stream, UTF8, "surrogateescape", newline=None)
     try:
         yield text
     finally:
         with suppress(ValueError):
             text.detach()
-
-
-def check_utf8(stream: BinaryIO, name: str) -> Utf8Detector:
-    """Check whether the rest of a file is UTF-8, then restore the stream's position."""
-    start = stream.tell()
-    detector = Utf8Detector(name)
-    try:
-        decoder = codecs.getincrementaldecoder(UTF8)("surrogatepass")
-        while data := stream.read(CHUNK_BYTES):
-            decoder.decode(data)
-        decoder.decode(b"", final=True)
-    except UnicodeDecodeError:
-        stream.seek(start)
-        for number, data in enumerate(iter(lambda: stream.readline(LINE_BYTES_MAX), b""), start=1):
-            detector.feed(number, data)
-    finally:
-        stream.seek(start)
-    return detector
-
-
-class Utf8Detector:
-    """Distinguishes a UTF-8 file with damaged lines from a file in another encoding.
-
-    Parameters
-    ----------
-    name
-        File name for error messages.
-
-    Attributes
-    ----------
-    problem
-        The error for the first line that is not UTF-8, if any.
-    is_utf8
-        Whether any line has valid non-ASCII UTF-8, which shows that the file as a whole is UTF-8.
-    """
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self.problem: InputError | None = None
-        self.is_utf8 = False
-
-    def feed(self, number: int, data: bytes) -> None:
-        """Check one line."""
-        if data.isascii():
-            return
-        try:
-            data.decode(UTF8, "surrogatepass")
-            self.is_utf8 = True
-        except UnicodeDecodeError as error:
-            self.problem = self.problem or _not_utf8(self._name, number, data, error.start)
-
-
-def _not_utf8(name: str, number: int, data: bytes, at: int) -> InputError:
-    """Build the error for an unknown encoding, with possible readings of the first undecodable word."""
-    start = max((data.rfind(mark, 0, at) + 1 for mark in (b" ", b",", b";", b"\t", b'"', b"\n")), default=0)
-    word = re.split(rb'[ ,;\t"\r\n]', data[max(start, at - 20) : at + 20])[0]
-    readings: dict[str, str] = {}
-    for page in _CODE_PAGES:
-        try:
-            text = word.decode(page)
-        except UnicodeDecodeError:
-            continue
-        if text.isprintable():
-            readings.setdefault(text, page)
-    shown = " or ".join(f"{text!r} in {page}" for text, page in list(readings.items())[:4]) or repr(word)
-    return InputError(
-        f"{name} is not UTF-8: line {number} has {shown}: set its encoding, for example with"
-        f" --encoding {next(iter(readings.values()), 'cp1252')}, or save it as UTF-8"
-    )
-
-
-def wrong_encoding(name: str, encoding: str) -> InputError:
-    """Build the error for a file that does not match its declared encoding."""
-    return InputError(f"{name} is not {encoding}: set its encoding with --encoding, or save it as UTF-8")

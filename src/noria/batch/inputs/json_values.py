@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, TextIO, TypeAlias
 
-from noria.batch.inputs.encodings import UTF8, Utf8Detector, as_text, wrong_encoding
+from noria.batch.inputs.encodings import as_text
 from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine
 from noria.batch.inputs.parameters import FunctionParameters
 
@@ -38,8 +38,6 @@ def parse_arguments(data: bytes) -> Arguments:
         value = json.loads(data, object_pairs_hook=_object)
     except RecursionError:
         raise MalformedLine("the line is nested too deeply: flatten it") from None
-    except UnicodeDecodeError:
-        raise MalformedLine("the line is not UTF-8") from None
     except ValueError as error:
         raise MalformedLine(f"the line is not JSON: {error}") from None
     return arguments_of(value)
@@ -53,18 +51,14 @@ def arguments_of(value: Any) -> Arguments:
 
 
 def read_lines(
-    stream: BinaryIO, name: str, encoding: str, detector: Utf8Detector, *, has_cr_newlines: bool = False
+    stream: BinaryIO, *, has_cr_newlines: bool = False
 ) -> Iterator[tuple[int, Arguments | MalformedLine]]:
     """Read JSON Lines as they arrive.
 
     Parameters
     ----------
     stream
-        The input, positioned after any byte-order mark.
-    name, encoding
-        The file's name, for error messages, and its encoding.
-    detector
-        The state of the file's UTF-8 check.
+        The input, in UTF-8.
     has_cr_newlines
         Whether lines end with a bare carriage return.
 
@@ -72,28 +66,18 @@ def read_lines(
     ------
     tuple
         The number of each non-blank line, and its arguments or its error.
-
-    Raises
-    ------
-    InputError
-        If a line shows that the whole input is in another encoding.
     """
-    if encoding == UTF8 and not has_cr_newlines:
-        for number, data in _lines(stream.readline):
-            detector.feed(number, data)
-            if detector.problem is not None and not detector.is_utf8:
-                raise detector.problem
+    with as_text(stream) as text:
+        readline = (
+            (lambda size: text.readline(size).encode(errors="surrogatepass"))
+            if has_cr_newlines
+            else stream.readline
+        )
+        for number, data in _lines(readline):
             yield number, _parsed(data)
-        return
-    with as_text(stream, encoding) as text:
-        try:
-            for number, data in _lines(lambda size: text.readline(size).encode(UTF8, "surrogatepass")):
-                yield number, _parsed(data)
-        except UnicodeDecodeError:
-            raise wrong_encoding(name, encoding) from None
 
 
-def read_document(stream: BinaryIO, name: str, encoding: str) -> Iterator[tuple[int, Arguments]]:
+def read_document(stream: BinaryIO, name: str) -> Iterator[tuple[int, Arguments]]:
     """Read the elements of a JSON array, or concatenated JSON values, numbered from 1.
 
     Raises
@@ -101,8 +85,8 @@ def read_document(stream: BinaryIO, name: str, encoding: str) -> Iterator[tuple[
     InputError
         At the first invalid JSON. The elements already yielded are valid.
     """
-    with as_text(stream, encoding) as text:
-        document = _JsonStreamReader(text, name, encoding)
+    with as_text(stream) as text:
+        document = _JsonStreamReader(text, name)
         is_array = document.next() == "["
         if is_array:
             document.skip()
@@ -181,10 +165,9 @@ def _skip_blank(text: str, at: int) -> int:
 class _JsonStreamReader:
     """A streaming JSON reader that keeps one element in memory at a time."""
 
-    def __init__(self, stream: TextIO, name: str, encoding: str) -> None:
+    def __init__(self, stream: TextIO, name: str) -> None:
         self._stream = stream
         self._name = name
-        self._encoding = encoding
         self._text = ""
         self._at = 0
         self._at_eof = False
@@ -232,10 +215,7 @@ class _JsonStreamReader:
         return InputError(f"{self._name}: element {number} is not JSON: {problem}")
 
     def _more(self, size: int) -> None:
-        try:
-            text = self._stream.read(size)
-        except UnicodeDecodeError:
-            raise wrong_encoding(self._name, self._encoding) from None
+        text = self._stream.read(size)
         self._at_eof = not text
         self._text = self._text[self._at :] + text
         self._at = 0

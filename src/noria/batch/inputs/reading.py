@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import io
-import shutil
 import sys
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path, PurePath
 from typing import BinaryIO, Final
 
 from noria.batch.inputs.columns import form_of
-from noria.batch.inputs.encodings import UTF8, Utf8Detector, as_text, check_utf8, find_encoding
+from noria.batch.inputs.encodings import as_text, in_utf8, pieces_of, pipe_of, spooled
 from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine, warn
 from noria.batch.inputs.json_tables import unfold_table, warn_of_table
 from noria.batch.inputs.json_values import (
@@ -45,7 +44,7 @@ class InputFormat:
     Attributes
     ----------
     encoding
-        Name of the encoding, or None to detect it.
+        The encoding of a file without a byte-order mark, or None for UTF-8.
     texts
         Table columns to read as text, regardless of their contents.
     decimal
@@ -137,32 +136,24 @@ def _read(
     input_format: InputFormat,
     reporter: BatchReporter,
 ) -> Inputs:
+    stream = in_utf8(stack, stream, name, input_format.encoding)
     is_file = stream.seekable()
     start = stream.tell() if is_file else 0
     head = stream.read(HEAD_BYTES) if is_file else _first_lines(stream)
-    encoding, mark_bytes = find_encoding(head, input_format.encoding, name)
     if is_file:
-        stream.seek(start + mark_bytes)
+        stream.seek(start)
     else:
-        stream = _PushbackReader(head[mark_bytes:], stream)
-    sample = io.IncrementalNewlineDecoder(None, translate=True).decode(
-        head[mark_bytes:].decode(encoding, "replace"), final=True
-    )
+        stream = pipe_of(chain([head], pieces_of(stream)))
+    # The head may end inside a character.
+    sample = io.IncrementalNewlineDecoder(None, translate=True).decode(head.decode(errors="replace"), True)
     plain_list = _list_layout(sample, name, suffix, parameters, reporter)
     kind = "table" if plain_list else _kind_of(sample, suffix, parameters)
     if kind == "table" and not is_file:
         # A column's type depends on all its cells, so buffer the whole table.
-        pipe, stream = stream, stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
-        shutil.copyfileobj(pipe, stream)
-        stream.seek(0)
+        stream = spooled(stack, pieces_of(stream))
         is_file = True
-    detector = check_utf8(stream, name) if is_file and encoding == UTF8 else Utf8Detector(name)
-    if detector.problem is not None and (kind != "lines" or not detector.is_utf8):
-        raise detector.problem
     if kind == "table":
-        table = Table(
-            stream, name, encoding, parameters, input_format.texts, input_format.decimal, plain_list
-        )
+        table = Table(stream, name, parameters, input_format.texts, input_format.decimal, plain_list)
         if table.summary:
             reporter.note(f"{name}: {count_of(table.rows, 'row')}; {table.summary}")
         for warning in table.warnings:
@@ -171,7 +162,7 @@ def _read(
     if input_format.texts or input_format.decimal:
         option = "--text" if input_format.texts else "--decimal"
         raise BadArgument(f"{option} is for tables, but {name} is JSON: remove the option")
-    if kind == "lines" and suffix == ".json" and is_file and _is_one_array(stream, encoding):
+    if kind == "lines" and suffix == ".json" and is_file and _is_one_array(stream):
         if is_ambiguous_array(sample, parameters):
             raise InputError(
                 f"{name} could be one call or one call per element: rename it to .jsonl for one call, or "
@@ -179,13 +170,13 @@ def _read(
             )
         kind = "document"
     elif kind == "lines" and suffix not in _LINES and exceeds_one_call(sample, parameters):
-        kind = "document" if not is_file or _is_one_array(stream, encoding) else kind
-    is_countable = kind == "lines" and is_file and encoding == UTF8
+        kind = "document" if not is_file or _is_one_array(stream) else kind
+    is_countable = kind == "lines" and is_file
     total = _count_lines(stream) if is_countable and reporter.shows_progress else None
     calls = (
-        read_document(stream, name, encoding)
+        read_document(stream, name)
         if kind == "document"
-        else read_lines(stream, name, encoding, detector, has_cr_newlines=b"\r" in head and b"\n" not in head)
+        else read_lines(stream, has_cr_newlines=b"\r" in head and b"\n" not in head)
     )
     if not sample.lstrip().startswith("{") or suffix in _LINES:
         return Inputs(calls, total)
@@ -262,17 +253,15 @@ def _is_call(line: str) -> bool:
     return line.lstrip()[:1] in ("[", "{") and is_json(line)
 
 
-def _is_one_array(stream: BinaryIO, encoding: str) -> bool:
+def _is_one_array(stream: BinaryIO) -> bool:
     """Whether a file is one line with a JSON array."""
     start = stream.tell()
     try:
-        with as_text(stream, encoding) as text:
+        with as_text(stream) as text:
             lines = (line for line in iter(lambda: text.readline(LINE_BYTES_MAX), "") if line.strip())
             first = next(lines, "")
             is_cut = len(first) == LINE_BYTES_MAX
             return first.lstrip().startswith("[") and (is_cut or next(lines, None) is None)
-    except UnicodeDecodeError:
-        return False
     finally:
         stream.seek(start)
 
@@ -282,37 +271,9 @@ def _first_lines(stream: BinaryIO) -> bytes:
     head = b""
     while len(head) < HEAD_BYTES and (data := stream.readline(HEAD_BYTES - len(head))):
         head += data
-        if is_json(head.decode("utf-8-sig", "replace")):
+        if is_json(head.decode(errors="replace")):
             break
     return head
-
-
-class _PushbackReader(io.BufferedReader):
-    """A pipe with the bytes already read pushed back."""
-
-    def __init__(self, head: bytes, stream: BinaryIO) -> None:
-        super().__init__(_PrefixedStream(head, stream), HEAD_BYTES)
-
-
-class _PrefixedStream(io.RawIOBase):
-    """A raw stream that gives the bytes `head`, and then those of `stream`."""
-
-    def __init__(self, head: bytes, stream: BinaryIO) -> None:
-        self._head = head
-        self._stream = stream
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        if self._head:
-            data = self._head[: len(buffer)]
-            self._head = self._head[len(buffer) :]
-        else:
-            # Read only the available bytes, so that a line never waits for the next one.
-            data = self._stream.read1(len(buffer))  # type: ignore[attr-defined]
-        buffer[: len(data)] = data
-        return len(data)
 
 
 def _count_lines(stream: BinaryIO) -> int:

@@ -16,7 +16,7 @@ from noria.batch.inputs.columns import (
     doubt_about,
     form_of,
 )
-from noria.batch.inputs.encodings import as_text, wrong_encoding
+from noria.batch.inputs.encodings import as_text
 from noria.batch.inputs.errors import InputError
 from noria.batch.inputs.json_values import Arguments
 from noria.batch.inputs.parameters import FunctionParameters
@@ -44,9 +44,9 @@ class Table:
     Parameters
     ----------
     stream
-        A seekable file, positioned at its first character.
-    name, encoding
-        The file's name, for error messages, and its encoding.
+        A seekable file in UTF-8, positioned at its first character.
+    name
+        The file's name, for error messages.
     parameters
         The function's parameters, if known.
     texts
@@ -75,7 +75,6 @@ class Table:
         self,
         stream: BinaryIO,
         name: str,
-        encoding: str,
         parameters: FunctionParameters | None,
         texts: Sequence[str] = (),
         decimal: str | None = None,
@@ -83,10 +82,9 @@ class Table:
     ) -> None:
         self._stream = stream
         self._name = name
-        self._encoding = encoding
         self._start = stream.tell()
-        with as_text(stream, encoding) as text:
-            sample = self._decoded(lambda: text.read(SAMPLE_CHARACTERS))
+        with as_text(stream) as text:
+            sample = text.read(SAMPLE_CHARACTERS)
         self._layout = layout or find_layout(sample, parameters)
         self.warnings: list[str] = []
         if self._layout.is_shifted:
@@ -221,12 +219,12 @@ class Table:
 
     def _ends_a_line(self) -> bool:
         size = self._stream.seek(0, io.SEEK_END)
-        self._stream.seek(max(self._start, size - 4))
-        return self._stream.read().rstrip(b"\0").endswith((b"\r", b"\n"))
+        self._stream.seek(max(self._start, size - 1))
+        return self._stream.read().endswith((b"\r", b"\n"))
 
     def _rows(self) -> Iterator[tuple[int, list[str]]]:
         self._stream.seek(self._start)
-        with as_text(self._stream, self._encoding) as text:
+        with as_text(self._stream) as text:
             if self._layout.has_hint:
                 text.readline()
             rows = read_rows(text, self._layout.separator)
@@ -234,7 +232,7 @@ class Table:
             while True:
                 number += 1
                 try:
-                    cells = self._decoded(lambda: next(rows, None))
+                    cells = next(rows, None)
                 except csv.Error as error:
                     raise InputError(
                         f"{self._name}, row {number} cannot be read ({error}): close each quotation mark, and"
@@ -243,12 +241,6 @@ class Table:
                 if cells is None:
                     return
                 yield number, cells
-
-    def _decoded(self, read: Callable[[], Any]) -> Any:
-        try:
-            return read()
-        except UnicodeDecodeError:
-            raise wrong_encoding(self._name, self._encoding) from None
 
 
 def _total_warning(number: int, label: str) -> str:

@@ -11,9 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.batch.inputs.encodings import UTF8, as_text, check_utf8, find_encoding, wrong_encoding
+from noria.batch.inputs.encodings import read_text
 from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
-from noria.batch.inputs.reading import HEAD_BYTES
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.batch.unit_io import STDIO
 from noria.jail.protocol.calls import MEMORY_BYTES_MIN, Call, pack_header
@@ -63,8 +62,6 @@ def plan_lines(
     lines = [Line()] if map_file is None else _read(map_file, encoding)
     for line in lines:
         with bad_argument(ValueError, prefix=f"{line} cannot be sent: "):
-            if "\0" in (line.text or ""):
-                raise ValueError("it has a null character: set the file's encoding with --encoding")
             pack_header(Call(1, MEMORY_BYTES_MIN, 1, bytes(32), line.command(template)))
     return lines
 
@@ -75,20 +72,13 @@ def _read(map_file: str, given_encoding: str | None) -> list[Line]:
         data = file.read(LINE_BYTES_MAX + 1)
     if len(data) > LINE_BYTES_MAX:
         raise InputError(f"{name} is longer than {LINE_BYTES_MAX >> 20} MiB: split it")
-    encoding, mark_bytes = find_encoding(data[:HEAD_BYTES], given_encoding, name)
-    stream = io.BytesIO(data[mark_bytes:])
-    if encoding == UTF8 and (problem := check_utf8(stream, name).problem):
-        raise problem
+    rows = io.StringIO("".join(read_text(io.BytesIO(data), name, given_encoding)), newline=None)
     lines: list[Line] = []
     seen: Counter[str] = Counter()
-    try:
-        with as_text(stream, encoding) as rows:
-            for number, row in enumerate(rows, start=1):
-                if text := row.strip(_PADDING):
-                    lines.append(Line(number, text, seen[text]))
-                    seen[text] += 1
-    except UnicodeError:
-        raise wrong_encoding(name, encoding) from None
+    for number, row in enumerate(rows, start=1):
+        if text := row.strip(_PADDING):
+            lines.append(Line(number, text, seen[text]))
+            seen[text] += 1
     if not lines:
         raise InputError(f"{name} has no lines: write one for each call")
     return lines

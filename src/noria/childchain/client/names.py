@@ -12,8 +12,8 @@ from platformdirs import user_data_path
 
 from noria.account.providers.node_url import parse_url
 from noria.childchain.client.errors import ChildError, InvalidChildName, UnknownChild
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.files import PRIVATE, write_atomically
-from noria.primitives.text import as_utf8
 
 FILE: Final = "child.json"
 FILE_BYTES_MAX: Final = 1 << 14
@@ -112,7 +112,7 @@ def _check(child: KnownChild) -> KnownChild:
 def _read(parent: bytes, number: int) -> KnownChild:
     try:
         with (child_folder(parent, number) / FILE).open("rb") as file:
-            found = msgspec.json.decode(as_utf8(file.read(FILE_BYTES_MAX)), type=dict[str, str | None])
+            found = msgspec.json.decode(decode_text(file.read(FILE_BYTES_MAX)), type=dict[str, str | None])
         return _check(KnownChild(parent, number, found.get("name"), found.get("url")))
     except (OSError, ValueError):
         # A damaged record must not stop a user from reaching the child by its number.

@@ -14,6 +14,7 @@ from noria.batch.units import UnitLimits, require_ok, run_unit
 from noria.cli.run.display import TERMINAL, summary, writer
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.local_prompt import LocalPrompt, Sampling
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.text import printable
 from noria.work.units.receipts import Status
@@ -65,6 +66,6 @@ def _read_prompt() -> str:
     if len(data) > PROMPT_BYTES_MAX:
         raise BadArgument(f"the prompt is longer than {PROMPT_BYTES_MAX:,} bytes: shorten it")
     try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise BadArgument(f"the prompt is not UTF-8 at byte {error.start}: save it as UTF-8") from None
+        return decode_text(data)
+    except UndecodableText as error:
+        raise BadArgument(f"the prompt, {error}") from None

@@ -10,9 +10,9 @@ import typer
 from platformdirs import user_data_path
 
 from noria.cli.shared.output import interruptible, note
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import OperationError
 from noria.primitives.system.keyboard import ask_secret
-from noria.primitives.text import as_utf8
 
 MAX_SECRET_FILE_BYTES: Final = 64 * 1024
 
@@ -64,6 +64,6 @@ def read_secret_file(path: Path, option: str, *, is_password: bool = False) -> s
             f"{option} {path}: too large for a key or password (over {MAX_SECRET_FILE_BYTES} bytes)"
         )
     try:
-        return (data if is_password else as_utf8(data)).decode()
-    except UnicodeDecodeError:
-        raise OperationError(f"{option} {path}: not UTF-8 text") from None
+        return data.decode() if is_password else decode_text(data)
+    except ValueError:
+        raise OperationError(f"{option} {path}: not UTF-8 text; save it as UTF-8") from None

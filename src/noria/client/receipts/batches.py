@@ -17,8 +17,8 @@ from noria.client.receipts.format import (
     replica_entry,
 )
 from noria.market.requester.verification.verified_result import SignedReceipt
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.files import write_atomically
-from noria.primitives.text import as_utf8
 from noria.primitives.voice import LOGGER
 
 WRITING: Final = threading.Lock()
@@ -31,7 +31,7 @@ def read_saved(path: Path) -> ReceiptFileJson | None:
         found = path.lstat()
         if not stat.S_ISREG(found.st_mode) or found.st_size > FILE_BYTES_MAX:
             return None
-        return msgspec.json.decode(as_utf8(path.read_bytes()), type=ReceiptFileJson)
+        return msgspec.json.decode(decode_text(path.read_bytes()), type=ReceiptFileJson)
     except (OSError, ValueError, msgspec.MsgspecError, RecursionError):
         return None
 

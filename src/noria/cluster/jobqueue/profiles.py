@@ -17,12 +17,13 @@ from noria.cluster.jobqueue.options import RefusedOption, request_of
 from noria.cluster.jobqueue.systems import SYSTEMS
 from noria.cluster.tickets import CORES_MAX
 from noria.jail.connections.destinations import AllowList, InvalidDestination
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import BadArgument
 from noria.primitives.hashes import blake3
 from noria.primitives.internet.http_proxy import InvalidProxy, parse_proxy
 from noria.primitives.sizes import BYTE_UNITS, quantity
 from noria.primitives.system import require_linux
-from noria.primitives.text import as_utf8, one_line
+from noria.primitives.text import one_line
 from noria.primitives.times import DAY_SECONDS, duration_seconds
 
 JAILLESS_MAX: Final = 3
@@ -173,7 +174,7 @@ def _read_tables(path: Path) -> list[dict[str, Any]]:
             data = file.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
             raise InvalidProfile(f"{path} is larger than 1 MiB: check the path")
-        document = tomllib.loads(as_utf8(data).decode())
+        document = tomllib.loads(decode_text(data))
     except OSError as error:
         raise InvalidProfile(f"{path} cannot be read: {error.strerror}; check the path") from None
     except (ValueError, RecursionError) as error:

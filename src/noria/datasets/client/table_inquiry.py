@@ -29,7 +29,7 @@ from noria.datasets.tabulation.question import (
 from noria.datasets.tabulation.results import NoisyTable
 from noria.datasets.tabulation.rows import open_rows
 from noria.datasets.wording import COMMAND, Wording
-from noria.primitives.text import as_utf8
+from noria.primitives.decoding import decode_text
 from noria.primitives.types import Hash32
 
 QUESTION_FILE_BYTES_MAX: Final = 64 << 10
@@ -125,7 +125,7 @@ def read_question(source: Path | Mapping[str, object]) -> TableQuestion:
             data = file.read(QUESTION_FILE_BYTES_MAX + 1)
         if len(data) > QUESTION_FILE_BYTES_MAX:
             raise BadQuestion("it is too long for a question: name the TOML file with the question")
-        return parse_question(tomllib.loads(as_utf8(data).decode()))
+        return parse_question(tomllib.loads(decode_text(data)))
     except OSError as error:
         raise BadQuestion(f"cannot read {source}: {error.strerror}") from error
     except BadQuestion as error:

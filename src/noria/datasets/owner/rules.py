@@ -26,7 +26,7 @@ from noria.datasets.person import DeclaredPerson
 from noria.datasets.tabulation.question import INTEGER_BYTES
 from noria.market.enclaves.rule import FILE_BYTES_MAX, EnclaveRule
 from noria.primitives.amounts import parse_amount
-from noria.primitives.text import as_utf8
+from noria.primitives.decoding import decode_text
 
 SMALLEST_GROUP_MAX: Final = 10_000
 
@@ -117,7 +117,7 @@ def read_rules(path: Path) -> tuple[Rules, bytes]:
     try:
         if len(data) > FILE_BYTES_MAX:
             raise ValueError("the file is too long")
-        settings = tomllib.loads(as_utf8(data).decode(errors="replace"))
+        settings = tomllib.loads(decode_text(data, is_lossy=True))
     except (ValueError, RecursionError) as error:
         # The file may be the data, given by mistake, and the parser's words can quote it.
         where = "".join(re.findall(r" \(at line \d+, column \d+\)$", str(error)))

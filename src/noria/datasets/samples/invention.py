@@ -105,7 +105,7 @@ def invent_sample(
 def _read(name: str, path: Path) -> list[TableExcerpt]:
     excerpts = []
     try:
-        for table in read_tables(name, path):
+        for table in read_tables(name, path, is_new=True):
             excerpt = TableExcerpt(table)
             for block, place in placed_blocks(table, path):
                 excerpt.add(block, place)

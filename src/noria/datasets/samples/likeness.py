@@ -15,7 +15,7 @@ from noria.datasets.samples.chance import at_least
 from noria.datasets.samples.copies import pair_columns
 from noria.datasets.samples.excerpt import TableExcerpt, header_of, spread
 from noria.datasets.samples.people import PersonGrouping
-from noria.datasets.tables.delimited import ASCII, LEGACY
+from noria.datasets.tables.delimited import ASCII
 from noria.datasets.tables.forms import CELLS_MAX, CellForm, NumberForm, is_missing
 from noria.datasets.tables.reading import TEXT
 from noria.datasets.tables.table import FileLayout, StreamedTable
@@ -36,12 +36,11 @@ def compare_layouts(real: StreamedTable, real_path: Path, fake: StreamedTable, f
     if ours != theirs:
         raise BadSample(f"{real_path} is {theirs} and {fake_path} is {ours}, {RISK}: save both alike")
     pair = real.layout.encoding, fake.layout.encoding
-    # ASCII is a part of UTF-8 and of the code pages, so these differences are harmless.
-    if len(set(pair)) > 1 and pair not in ((ASCII, "utf-8"), ("utf-8", ASCII), (ASCII, LEGACY)):
-        hint = ", with a letter such as é in a record" if real.layout.encoding == LEGACY else ""
+    # ASCII is a part of UTF-8, so that difference is harmless.
+    if len(set(pair)) > 1 and set(pair) != {ASCII, "utf-8"}:
         raise BadSample(
             f"{real_path} is in {pair[0]} and {fake_path} in {pair[1]}, {RISK}: save the sample "
-            f"in the data's encoding{hint}"
+            "in the data's encoding"
         )
     theirs = real.layout.separator
     ours = fake.layout.separator

@@ -9,19 +9,16 @@ import zipfile
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final
 
 import openpyxl
 
 from noria.datasets.samples.values import InventedColumn
-from noria.datasets.tables.delimited import LEGACY, encode
+from noria.datasets.tables.delimited import ASCII
 from noria.datasets.tables.forms import is_missing
 from noria.datasets.tables.reading import PACKINGS, TEXT
 from noria.datasets.tables.records import ARRAY, LINES
 from noria.datasets.tables.table import FileLayout, StreamedTable
 from noria.datasets.tables.typed import XLSX
-
-_ACCENTED: Final = "Inventé"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,12 +55,8 @@ def write_file(name: str, tables: list[InventedTable]) -> bytes:
 def _encoded(invented: InventedTable) -> bytes:
     layout = invented.table.layout
     write = _delimited if layout.format == TEXT else _json
-    if layout.encoding == LEGACY and write(invented).isascii():
-        # Otherwise a script could read the sample as UTF-8.
-        row = invented.rows[-1]
-        row[max(range(len(row)), key=lambda column: sum(map(str.isalpha, row[column])))] = _ACCENTED
     text = write(invented).replace("\n", layout.line_end)
-    return encode(text, layout.encoding)
+    return text.encode("utf-8" if layout.encoding == ASCII else layout.encoding)
 
 
 def _delimited(invented: InventedTable) -> str:

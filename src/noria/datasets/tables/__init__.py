@@ -9,7 +9,7 @@ format, packing, encoding and separator. A column's *form* is how it writes its 
 - `table` defines the stream, and finds the header. `forms` infers each column's form.
 - `formats` refuses the files that no script can read.
 
-These readers guess the encoding, the separator and the header from the content. Tables with noise must not
+These readers guess the separator and the header from the content. Tables with noise must not
 depend on such guesses, and use `noria.datasets.tabulation.rows` instead. A parser's error can quote a record,
 so it is replaced by one that names only the file. Everything runs in the caller's thread.
 """

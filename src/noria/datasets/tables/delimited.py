@@ -1,4 +1,8 @@
-"""Read a text as a table: CSV with any separator and encoding, or plain lines."""
+"""Read a text as a table: CSV with any separator, or plain lines.
+
+New data is UTF-8 or has a byte-order mark. Releases up to 0.8.0 also published code pages and UTF-16 without
+a mark, and did not record which. A data set never changes, so its encoding is still guessed as it was then.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +31,8 @@ PIECE: Final = 1 << 17
 LINE_MAX: Final = 1 << 20
 """A longer record is read in pieces."""
 ASCII: Final = "ASCII"
-LEGACY: Final = "a code page such as cp1252"
 
-BYTE_ORDER_MARKS: Final = {
+_BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF8: "utf-8-sig",
     codecs.BOM_UTF32_LE: "utf-32",
     codecs.BOM_UTF16_LE: "utf-16",
@@ -42,21 +45,14 @@ SEPARATORS: Final = "\t;|,"
 _TABLE: Final = re.compile(r"\.(csv|tsv|tab)(\.\w+)?$", re.IGNORECASE)
 
 
-def encoding_of(head: bytes) -> str:
+def guess_encoding(head: bytes) -> str:
     """Return the encoding as far as the first bytes show it; empty if they are no text."""
-    if marked := next((name for mark, name in BYTE_ORDER_MARKS.items() if head.startswith(mark)), None):
+    if marked := next((name for mark, name in _BYTE_ORDER_MARKS.items() if head.startswith(mark)), None):
         return marked
     for name, zeros, letters in (("utf-16-le", 1, 0), ("utf-16-be", 0, 1)):
         if 0 not in head[letters:64:2] and head[zeros:64:2].count(0) > len(head[:64]) // 3:
             return name
     return "" if len(re.findall(rb"[\0-\x08\x0e-\x19]", head)) * 50 > len(head) else ASCII
-
-
-def encode(text: str, encoding: str) -> bytes:
-    """Return a text in an encoding that `read_pieces` has noted."""
-    if encoding == LEGACY:
-        return codecs.charmap_encode(text, "replace", codecs.charmap_build(_CODE_PAGE))[0]
-    return text.encode("utf-8" if encoding == ASCII else encoding)
 
 
 def read_pieces(stream: IO[bytes], layout: FileLayout) -> Iterator[str]:
@@ -86,7 +82,7 @@ def _decode(data: bytes, layout: FileLayout, *, is_cut: bool) -> str:
         whole = data.lstrip(bytes(range(0x80, 0xC0))) if layout.encoding.startswith("utf-8") else data
         text = codecs.getincrementaldecoder("utf-8-sig")().decode(whole, final=not is_cut)
     except UnicodeDecodeError:
-        layout.encoding = LEGACY
+        layout.encoding = "cp1252"
         return codecs.charmap_decode(data, "strict", _CODE_PAGE)[0]
     if layout.encoding == ASCII:
         layout.encoding = "utf-8"

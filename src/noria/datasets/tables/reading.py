@@ -8,14 +8,16 @@ import lzma
 import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import chain
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, Final
 
 from noria.datasets.tables import typed
-from noria.datasets.tables.delimited import encoding_of, read_delimited, read_pieces
+from noria.datasets.tables.delimited import PIECE, guess_encoding, read_delimited, read_pieces
 from noria.datasets.tables.records import format_of, read_records
 from noria.datasets.tables.table import FileLayout, RowBlock, StreamedTable, UnknownFormat, UnreadableTable
+from noria.primitives.decoding import UndecodableText, decode_pieces
 
 TEXT: Final = "text"
 PACKINGS: Final[dict[str, tuple[bytes, Callable[..., Any]]]] = {
@@ -29,16 +31,19 @@ COMPOUND: Final = b"\xd0\xcf\x11\xe0"
 HEAD_BYTES: Final = 4096
 
 
-def read_tables(name: str, path: Path) -> Iterator[StreamedTable]:
+def read_tables(name: str, path: Path, *, is_new: bool = False) -> Iterator[StreamedTable]:
     """Yield the tables of a file that a script opens as `name`. Finish each before you take the next.
+
+    A text that `is_new`, and so not yet published, must be UTF-8 or have a byte-order mark.
 
     Raises
     ------
-    Unreadable
-        If the file is damaged, or `UnknownFormat` if it holds no table that Noria can read.
+    UnreadableTable
+        If the file is damaged or a new text has another encoding, or `UnknownFormat` if it holds no table
+        that Noria can read.
     """
     with naming(path), unpacked(path) as (stream, packing):
-        for table in _read(name, stream, packing, path):
+        for table in _read(name, stream, packing, path, is_new):
             table.blocks = _guarded(table.blocks, path)
             yield table
 
@@ -56,25 +61,29 @@ def unpacked(path: Path) -> Iterator[tuple[IO[bytes], str]]:
         yield file, ""
 
 
-def _read(name: str, stream: IO[bytes], packing: str, path: Path) -> Iterator[StreamedTable]:
+def _read(name: str, stream: IO[bytes], packing: str, path: Path, is_new: bool) -> Iterator[StreamedTable]:
     head = stream.read(HEAD_BYTES)
     stream.seek(0)
     suffixes = PurePosixPath(name.lower()).suffixes
     if head.startswith(ZIP):
-        yield from _read_zip(stream, packing, path)
+        yield from _read_zip(stream, packing, path, is_new)
     elif head.startswith(COMPOUND):
         yield from typed.read_xls(stream, FileLayout(typed.XLS, packing))
     elif head.startswith(b"SQLite format 3") and not packing:
         yield from typed.read_sqlite(path, FileLayout(typed.SQLITE))
     elif kind := next(filter(None, map(typed.STATISTICS.get, suffixes)), None):
         yield from typed.read_statistics(stream, FileLayout(kind, packing))
-    elif (encoding := encoding_of(head)) and not head.startswith(b"%PDF") and b"ustar" not in head[257:262]:
+    elif not head.startswith(b"%PDF") and head[257:262] != b"ustar" and (encoding := guess_encoding(head)):
+        if is_new:
+            for _ in decode_pieces(iter(partial(stream.read, PIECE), b"")):
+                pass
+            stream.seek(0)
         yield from _read_text(name, stream, FileLayout(TEXT, packing, encoding))
     else:
         raise UnknownFormat("binary")
 
 
-def _read_zip(stream: IO[bytes], packing: str, path: Path) -> Iterator[StreamedTable]:
+def _read_zip(stream: IO[bytes], packing: str, path: Path, is_new: bool) -> Iterator[StreamedTable]:
     archive = zipfile.ZipFile(stream)
     if "xl/workbook.xml" in archive.namelist():
         yield from typed.read_xlsx(stream, FileLayout(typed.XLSX, packing))
@@ -84,7 +93,7 @@ def _read_zip(stream: IO[bytes], packing: str, path: Path) -> Iterator[StreamedT
     members = [each for each in archive.infolist() if each.file_size]
     for member in members:
         with archive.open(member) as inner:
-            for table in _read(member.filename, inner, "zip", path):
+            for table in _read(member.filename, inner, "zip", path, is_new):
                 table.layout.member = member.filename
                 if len(members) > 1:
                     table.name = f"{member.filename} {table.name}".strip()
@@ -114,5 +123,7 @@ def naming(path: Path) -> Iterator[None]:
         yield
     except UnknownFormat as error:
         raise UnknownFormat(f"Noria cannot read the records of {path} ({error})") from None
+    except UndecodableText as error:
+        raise UnreadableTable(f"{path}, {error}") from None
     except Exception:
         raise UnreadableTable(f"{path} is damaged or unreadable: save it again") from None

@@ -1,6 +1,6 @@
 """Read a file of records so that no person's row can change how another is read.
 
-`noria.datasets.tables` guesses a file's encoding, separator and header from its content, so one row can
+`noria.datasets.tables` guesses a file's separator and header from its content, so one row can
 change all others. This reader guesses nothing from a record. The first bytes give the format and the
 encoding. The header is the first row that names the public sample's columns, and gives the separator.
 Each later line, row or JSON object is one record, and is read by itself.
@@ -11,7 +11,6 @@ set never changes, so no such refusal can meet a researcher.
 
 from __future__ import annotations
 
-import codecs
 import io
 import json
 import zipfile
@@ -27,11 +26,12 @@ from unicodedata import normalize
 from noria._core import Cells
 from noria.datasets.errors import DataError
 from noria.datasets.tables import typed
-from noria.datasets.tables.delimited import BYTE_ORDER_MARKS, LINE_MAX, PIECE, SEPARATORS
+from noria.datasets.tables.delimited import LINE_MAX, PIECE, SEPARATORS
 from noria.datasets.tables.reading import COMPOUND, HEAD_BYTES, ZIP, unpacked
 from noria.datasets.tables.records import flatten
 from noria.datasets.tables.table import BLOCK_CELLS, HEAD_ROWS, MEMORY_BYTES_MAX, text_of, to_columns
 from noria.datasets.tabulation.workbooks import xls_gaps, xlsx_gaps
+from noria.primitives.decoding import encoding_of
 
 _SAVE: Final = 'save the data and the sample as "CSV UTF-8"'
 
@@ -130,9 +130,10 @@ def _no_header() -> UnfitRecords:
 
 
 def _text(stream: IO[bytes], head: bytes, columns: Sequence[str], stack: ExitStack) -> RecordRows:
-    encoding = next((each for mark, each in BYTE_ORDER_MARKS.items() if head.startswith(mark)), "utf-8")
+    encoding, mark_bytes = encoding_of(head)
+    stream.seek(mark_bytes)
     text = stack.enter_context(io.TextIOWrapper(stream, encoding, "replace"))
-    opening = "".join(codecs.decode(head, encoding, "replace").split())
+    opening = "".join(head[mark_bytes:].decode(encoding, "replace").split())
     if opening.startswith("[{"):
         return _objects(_array(text), columns)
     if opening.startswith("{"):

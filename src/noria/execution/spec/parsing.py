@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Any, Final
 
 from noria.execution.spec.checks import SpecError, quote
-from noria.primitives.text import as_utf8
+from noria.primitives.decoding import UndecodableText, decode_text
 
 MAX_SPEC_BYTES: Final = 16 * 1024 * 1024
 MAX_DEPTH: Final = 8
@@ -32,11 +32,11 @@ def parse_json(data: bytes) -> object:
         raise SpecError(f"{text} is not a valid JSON number")
 
     try:
-        text = as_utf8(data).decode()
+        text = decode_text(data)
         _check_depth(text)
         return json.loads(text, object_pairs_hook=unique, parse_constant=constant)
-    except UnicodeDecodeError as error:
-        raise SpecError(f"not UTF-8 text (byte {error.start})") from error
+    except UndecodableText as error:
+        raise SpecError(str(error)) from error
     except ValueError as error:
         raise SpecError(f"not JSON: {error}") from error
 

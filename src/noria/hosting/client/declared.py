@@ -12,7 +12,7 @@ from typing import Final
 
 from packaging.requirements import Requirement
 
-from noria.primitives.text import as_utf8
+from noria.primitives.decoding import decode_text
 from noria.work.distributions import parse, parse_all
 
 FILES_MAX: Final = 64
@@ -41,7 +41,7 @@ def declared(folder: Path) -> DeclaredRequirements:
     found = DeclaredRequirements()
     _read(folder / "requirements.txt", folder, found, set())
     with suppress(OSError, ValueError, KeyError, TypeError):
-        project = tomllib.loads((folder / "pyproject.toml").read_text("utf-8-sig"))["project"]
+        project = tomllib.loads(decode_text((folder / "pyproject.toml").read_bytes()))["project"]
         found.requirements += parse_all(project["dependencies"])
     return found
 
@@ -54,7 +54,7 @@ def _read(file: Path, folder: Path, found: DeclaredRequirements, seen: set[Path]
         if len(seen) >= FILES_MAX or not file.is_file():
             return False
         seen.add(file.resolve())
-        text = as_utf8(file.read_bytes()).decode(errors="replace")
+        text = decode_text(file.read_bytes(), is_lossy=True)
     except (OSError, ValueError, RuntimeError):
         return False
     for number, line in _lines(text):

@@ -24,8 +24,8 @@ from noria.hosting.client.requirements import imports, requirements
 from noria.hosting.gateway import paths
 from noria.hosting.messages import RESPONSE_BYTES_MAX
 from noria.hosting.version import CHUNK_BYTES, VERSION_BYTES_MAX, CannotHost, Settings
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.keys import PrivateKey
-from noria.primitives.text import as_utf8
 from noria.work.files.manifest import FILES_MAX, Entry, Folder, InvalidFolder
 from noria.work.units.ids import BlobId, blob_id
 
@@ -189,13 +189,13 @@ def chunked(files: dict[str, bytes]) -> tuple[Folder, dict[BlobId, bytes]]:
 def read_variables(path: Path) -> dict[str, str]:
     """Read lines of ``NAME=value``, with comments, quotes and ``export``. Errors never show a value."""
     try:
-        text = as_utf8(path.read_bytes()).decode().replace("\r\n", "\n").rstrip()
-    except UnicodeDecodeError:
-        raise CannotHost(f"{path} is not text; save it as UTF-8") from None
+        text = decode_text(path.read_bytes()).replace("\r\n", "\n").rstrip()
+    except UndecodableText as error:
+        raise CannotHost(f"{path}, {error}") from None
     variables = {}
     at = 0
     while at < len(text):
-        if not (match := VARIABLE.match(text, at)) or "\0" in match[0]:
+        if not (match := VARIABLE.match(text, at)):
             line = text.count("\n", 0, len(text) - len(text[at:].lstrip())) + 1
             raise CannotHost(f"line {line} of {path} is not NAME=value, or lacks its closing quote")
         name, double, single, bare = match.groups("")

@@ -13,8 +13,8 @@ from noria.attestation.codes import NO_CODES_ADVICE, release_codes
 from noria.attestation.identities import SIMULATED_CODE
 from noria.attestation.quotes import ACCEPTED_STATUSES, STATUSES
 from noria.primitives.addresses import parse_address
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import Error
-from noria.primitives.text import as_utf8
 from noria.primitives.types import Address
 
 T = TypeVar("T")
@@ -124,7 +124,7 @@ class EnclaveRule:
         if len(data) > FILE_BYTES_MAX:
             raise InvalidRule(f"{path} is longer than {FILE_BYTES_MAX:,} bytes: is it a rule file?")
         try:
-            settings = tomllib.loads(as_utf8(data).decode())
+            settings = tomllib.loads(decode_text(data))
         except (ValueError, RecursionError) as error:
             raise InvalidRule(
                 f'{path} is not valid TOML: {error}; write lines such as miners = ["0x…"] or simulated = true'

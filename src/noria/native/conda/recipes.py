@@ -5,7 +5,6 @@ A file's content decides its kind, and never its name. Nothing here depends on t
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import json
 import re
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from noria.jail.conda.channels import INSTALL_EXTRA
 from noria.jail.conda.locks import LOCK_LINES_MAX
 from noria.jail.protocol.calls import JAILS_VARIABLES
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import InvalidOption
 
 if TYPE_CHECKING:
@@ -92,10 +92,8 @@ def read_text(path: Path) -> str:
         raise RecipeError(f"cannot be read ({error}): check its path and permissions") from error
     if len(data) > FILE_BYTES_MAX:
         raise RecipeError(f"has more than {FILE_BYTES_MAX >> 10} KiB: name an environment.yml")
-    # PowerShell's `>` writes UTF-16.
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     # Only a comment can usefully hold bytes of another encoding, and the checks refuse them elsewhere.
-    text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+    text = decode_text(data, is_lossy=True)
     return re.sub(r"\r+\n?", "\n", text)
 
 

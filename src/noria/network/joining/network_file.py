@@ -26,11 +26,12 @@ from noria.execution.spec.forks import FORKS, FOUNDERS_MAX, MAX_TIMESTAMP_SECOND
 from noria.execution.spec.parsing import parse_json
 from noria.execution.spec.upgrades import Upgrade, cancelled, upgrades_of
 from noria.light.genesis import genesis_root_of
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import InvalidKey, PrivateKey, recover_address
-from noria.primitives.text import as_utf8, one_line
+from noria.primitives.text import one_line
 from noria.primitives.types import Address, Hash32, Signature
 
 NETWORK_TAG: Final = b"noria/network/1"
@@ -219,7 +220,7 @@ def parse_draft(data: bytes, root: bytes | None) -> NetworkFile:
     try:
         # This pass rejects deep nesting, and duplicate members, which two parsers could read differently.
         parse_json(data)
-        envelope = msgspec.json.decode(as_utf8(data), type=_Envelope)
+        envelope = msgspec.json.decode(decode_text(data), type=_Envelope)
         file = _read(bytes(envelope.network), envelope.signatures)
     except (SpecError, NoriaError, msgspec.DecodeError, UnicodeError) as error:
         raise InvalidNetworkFile(f"it is not a valid network file: {one_line(str(error))[:300]}") from error

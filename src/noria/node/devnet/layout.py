@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import NodeError
-from noria.primitives.text import as_utf8
 
 FILE: Final = "network.json"
 SPEC: Final = "chain.json"
@@ -116,7 +116,7 @@ class Network:
 
     def _read_spec(self) -> _Spec:
         try:
-            return msgspec.json.decode(as_utf8(self.spec.read_bytes()), type=_Spec)
+            return msgspec.json.decode(decode_text(self.spec.read_bytes()), type=_Spec)
         except (OSError, ValueError, msgspec.MsgspecError):
             return _Spec()  # The nodes report a damaged specification.
 
@@ -160,12 +160,12 @@ def load_network(folder: Path) -> Network:
     """
     path = folder / FILE
     try:
-        found = msgspec.json.decode(as_utf8(path.read_bytes()), type=_NetworkLayoutFile)
+        found = msgspec.json.decode(decode_text(path.read_bytes()), type=_NetworkLayoutFile)
     except FileNotFoundError:
         raise NetworkError(
             f"{folder} holds no network: make one with noria network up --dir {folder}"
         ) from None
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, msgspec.MsgspecError, UndecodableText) as error:
         raise NetworkError(f"{path} cannot be read: {error}") from error
     listed = Network(folder, tuple(found.nodes))
     return Network(folder, tuple(_current(listed, node) for node in listed.nodes))
@@ -175,7 +175,7 @@ def _current(network: Network, node: NodeEntry) -> NodeEntry:
     """Update a node's addresses from its configuration, which users edit, and then from the running node."""
     # The node itself reports a damaged configuration when it starts.
     with suppress(OSError, ValueError, msgspec.MsgspecError):
-        text = as_utf8(network.config(node).read_bytes()).decode()
+        text = decode_text(network.config(node).read_bytes())
         settings = msgspec.convert(tomllib.loads(text), _Settings)
         node = _moved(node, settings.listen, settings.rpc_host, settings.rpc_port)
     with suppress(OSError, ValueError, msgspec.MsgspecError):

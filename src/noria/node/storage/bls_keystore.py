@@ -18,10 +18,10 @@ from typing import Any, Final
 import msgspec
 
 from noria.execution.accounts import AesCounter, aes_ctr
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.errors import NodeError
 from noria.primitives.keys import BlsSecretKey, InvalidKey
 from noria.primitives.system.storage import sync_descriptor
-from noria.primitives.text import as_utf8
 
 KEYSTORE_BYTES_MAX: Final = 64 << 10
 PASSWORD_BYTES_MAX: Final = 4 << 10
@@ -115,10 +115,9 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
     WrongKeystorePassword, DamagedKeystore, KeystoreError
         If the file cannot be read or decrypted. Messages never reveal the key or the password.
     """
-    data = as_utf8(_read(path))
     try:
-        found = msgspec.json.decode(data, type=_BlsKeystoreFile)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        found = msgspec.json.decode(decode_text(_read(path)), type=_BlsKeystoreFile)
+    except (msgspec.MsgspecError, UndecodableText, RecursionError):
         raise DamagedKeystore(f"key file {path}: not an EIP-2335 key file") from None
     if found.version != VERSION:
         raise DamagedKeystore(

@@ -26,10 +26,10 @@ from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.node.errors import ChainMismatch, InvalidConfiguration
 from noria.node.storage import old_chain
 from noria.node.storage.data_dir import SPEC_FILE, UnusableDataDirectory, save_spec, store_path
+from noria.primitives.decoding import decode_text
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
 from noria.primitives.errors import NodeError
-from noria.primitives.text import as_utf8
 
 SEED_BYTES: Final = 32
 BLOCKED_MAX: Final = 4_096
@@ -291,7 +291,7 @@ class NodeFolder:
     def blocked_peers(self) -> frozenset[str]:
         """Return the ids of the blocked peers; empty if the file is missing."""
         try:
-            lines = as_utf8(self.blocked.read_bytes()).decode(errors="replace").splitlines()
+            lines = decode_text(self.blocked.read_bytes(), is_lossy=True).splitlines()
         except FileNotFoundError:
             return frozenset()
         return frozenset(line.strip() for line in lines[:BLOCKED_MAX] if line.strip())

@@ -18,12 +18,12 @@ from noria.account.providers.local_network import miner_folder
 from noria.execution.accounts import Keystore
 from noria.node.storage.bls_keystore import read_keystore, read_password_file, write_keystore
 from noria.operate.miner.log import RotatingLog
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import PRIVATE, hide_from_git, write_atomically
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.system.storage import file_system_of
-from noria.primitives.text import as_utf8
 
 DEFAULT_FOLDER: Final = Path("noria-miner")
 PASSWORD: Final = "password"
@@ -174,10 +174,10 @@ def saved_settings(folder: Path) -> SavedNetwork:
     """Return `MineFolder.settings` without taking the lock."""
     try:
         with (folder / SETTINGS).open("rb") as file:
-            return msgspec.json.decode(as_utf8(file.read(SETTINGS_BYTES_MAX)), type=SavedNetwork)
+            return msgspec.json.decode(decode_text(file.read(SETTINGS_BYTES_MAX)), type=SavedNetwork)
     except FileNotFoundError:
         return SavedNetwork()
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, msgspec.MsgspecError, UndecodableText) as error:
         raise OperationError(
             f"{folder / SETTINGS} cannot be read: {error}; delete it and pass --network or --bootstrap"
         ) from error

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 from collections.abc import Mapping, Sequence
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from noria import _core
+from noria.primitives.decoding import decode_text
 from noria.primitives.errors import SettingError
 from noria.primitives.internet.http_proxy import InvalidProxy, Proxy, parse_proxy
 from noria.primitives.internet.names import is_public_name, split_authority
@@ -121,9 +121,8 @@ def _roots(path: str | Path) -> bytes:
         raise InvalidFetchSetting("oracle_roots", f"cannot read {path} ({reason}): check the path") from error
     if len(data) > ROOTS_BYTES_MAX:
         raise InvalidFetchSetting("oracle_roots", f"{path} exceeds 64 KiB: keep only your own roots in it")
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     # The file may also hold a private key.
-    roots = "\n".join(_CERTIFICATE.findall(data.decode("utf-16" if is_utf16 else "ascii", "ignore"))).encode()
+    roots = "\n".join(_CERTIFICATE.findall(decode_text(data, is_lossy=True))).encode("ascii", "ignore")
     if roots:
         with suppress(_core.HttpError):
             _core.TlsTrust(roots)

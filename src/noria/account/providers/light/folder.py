@@ -24,8 +24,8 @@ from noria.light.genesis import genesis_root_of as genesis_root_of
 from noria.network.discovery.peer_lists import socket_of
 from noria.network.peers import PeerId
 from noria.primitives.addresses import parse_address
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.disk.files import write_atomically
-from noria.primitives.text import as_utf8
 from noria.primitives.types import Address
 
 PEERS_MAX: Final = 64
@@ -121,7 +121,7 @@ class Memory:
 
     def members(self) -> tuple[PeerId, ...]:
         """Return the nodes that a final block last proved to be those of a group's members."""
-        with suppress(OSError, UnicodeDecodeError):
+        with suppress(OSError, UndecodableText):
             return tuple(map(PeerId, _read(self.path / "members").decode().split()[:PEERS_MAX]))
         return ()
 
@@ -160,9 +160,9 @@ def _is_address(text: str) -> bool:
 def read_peers(path: Path) -> tuple[str, ...]:
     """Return the addresses in a file of peers, or raise `NoNode`."""
     try:
-        lines = [line.partition("#")[0].strip() for line in as_utf8(_read(path)).decode().splitlines()]
-    except (OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or "it is not UTF-8 text"
+        lines = [line.partition("#")[0].strip() for line in decode_text(_read(path)).splitlines()]
+    except (OSError, UndecodableText) as error:
+        reason = getattr(error, "strerror", None) or error
         raise NoNode(f"cannot read {path}: {reason}; restore it, or run `noria network use` again") from error
     for number, line in enumerate(lines, 1):
         if line and not _is_address(line):

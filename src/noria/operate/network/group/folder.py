@@ -43,10 +43,10 @@ from noria.operate.miner.folder import (
     write_private,
 )
 from noria.operate.miner.settings import relay_settings
+from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.processes import may_work_in
-from noria.primitives.text import as_utf8
 from noria.primitives.types import Address, Wei
 
 LOOPBACK: Final = "127.0.0.1"
@@ -210,12 +210,12 @@ def load_member(folder: Path) -> Member | None:
     """Return the settings in a folder, or None if it belongs to no group."""
     try:
         with (folder / GROUP_SETTINGS).open("rb") as file:
-            data = as_utf8(file.read(SETTINGS_BYTES_MAX))
+            data = decode_text(file.read(SETTINGS_BYTES_MAX))
         member = msgspec.json.decode(data, type=Member)
         settings = msgspec.json.decode(data, type=_FormerSettings).values()
     except (FileNotFoundError, NotADirectoryError):
         return None
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, msgspec.MsgspecError, UndecodableText) as error:
         raise OperationError(
             f"{folder / GROUP_SETTINGS} cannot be read ({error}): restore it, or delete only this file and "
             "repeat `noria network join`; the other files hold the keys"
@@ -266,7 +266,7 @@ def load_state(folder: Path) -> NodeState:
     """Return the state that the folder's node reported last."""
     try:
         return msgspec.json.decode((folder / STATE).read_bytes(), type=NodeState)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except (OSError, msgspec.MsgspecError, UndecodableText):
         return NodeState()
 
 
