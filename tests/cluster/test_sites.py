@@ -78,10 +78,10 @@ def test_a_database_without_locks_is_not_called_locked(tmp_path, monkeypatch):
     other = sqlite3.connect(tmp_path / "db", isolation_level=None)
     other.execute("BEGIN EXCLUSIVE")
     with pytest.raises(sqlite3.OperationalError, match="database is locked"):
-        open_database(tmp_path / "db", synchronous="OFF", busy_seconds=0)
+        open_database(tmp_path / "db", {1: ""}, synchronous="OFF", busy_seconds=0)
     remove_locks(monkeypatch)
     with pytest.raises(sqlite3.OperationalError, match="gives no file locks"):
-        open_database(tmp_path / "db", synchronous="OFF", busy_seconds=0)
+        open_database(tmp_path / "db", {1: ""}, synchronous="OFF", busy_seconds=0)
     other.close()
 
 

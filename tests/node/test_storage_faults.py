@@ -107,7 +107,7 @@ async def test_a_damaged_journal_of_a_miner_names_its_files_and_the_loss(tmp_pat
 
 def test_a_database_on_a_network_file_system_has_no_write_ahead_log(tmp_path, monkeypatch):
     def mode(path: Path) -> str:
-        with closing(databases.open_database(path, synchronous="NORMAL")) as database:
+        with closing(databases.open_database(path, {1: ""}, synchronous="NORMAL")) as database:
             database.execute("CREATE TABLE IF NOT EXISTS kept AS SELECT 7")
             assert database.execute("SELECT * FROM kept").fetchall() == [(7,)]
             return database.execute("PRAGMA journal_mode").fetchone()[0]

@@ -29,7 +29,7 @@ from tests.simulation.kernel.trace import now, say
 
 pytestmark = pytest.mark.slow
 ECHO = ProtocolSpec("/echo", 100, 100, timeout_seconds=10)
-SCHEMA = "create table if not exists rows (number);\n"
+MIGRATIONS = {1: "create table rows (number)"}
 
 
 async def a_killed_process_cleans_nothing_up_but_loses_its_locks(world):
@@ -70,7 +70,7 @@ async def time_passes_while_a_stalled_process_leaves_its_socket_unread(world):
 
 async def a_death_falls_between_any_two_writes(world):
     async def work(folder):
-        database = SharedDatabase(folder / "db", SCHEMA, synchronous="OFF")
+        database = SharedDatabase(folder / "db", MIGRATIONS, synchronous="OFF")
         with database.transaction() as connection:
             connection.execute("insert into rows values (1)")
             connection.execute("insert into rows values (2)")
@@ -82,14 +82,14 @@ async def a_death_falls_between_any_two_writes(world):
         folder = process.computer.folder
         process.before_step(number, process.kill)
         await process.run(work(folder))
-        rows = SharedDatabase(folder / "db", SCHEMA, synchronous="OFF").query("select * from rows")
+        rows = SharedDatabase(folder / "db", MIGRATIONS, synchronous="OFF").query("select * from rows")
         ends.add((len(rows), *(path.name for path in folder.glob("file*"))))
     assert ends == {(0,), (2,), (2, "file.partial"), (2, "file")}
 
 
 async def a_full_disk_fails_files_and_databases(world):
     async def work(computer):
-        database = SharedDatabase(computer.folder / "db", SCHEMA, synchronous="OFF")
+        database = SharedDatabase(computer.folder / "db", MIGRATIONS, synchronous="OFF")
         computer.free_bytes = 0
         for write in (lambda: database.query("insert into rows values (1)"), Path("file").touch):
             with pytest.raises(Exception, match=r"is full|No space") as raised:

@@ -1,7 +1,6 @@
 """The anchors and steps that a node serves, in an SQLite file beside the block store.
 
-The file is separate so that earlier versions still open the folder, and so that it can be deleted: the node
-records the steps again for the states that it has.
+The file is separate so that it can be deleted: the node records the steps again for the states that it has.
 """
 
 from __future__ import annotations
@@ -17,8 +16,8 @@ from noria.chain.blocks.store import BlockStoreError
 from noria.light.anchors import Anchor
 from noria.light.step_messages import Wanted
 from noria.light.steps import Step
-from noria.primitives.disk.databases import open_database
-from noria.primitives.disk.storage_faults import database_files, remedy
+from noria.primitives.disk.databases import Migrations, open_database
+from noria.primitives.disk.storage_faults import NewerData, database_files, remedy
 from noria.primitives.types import Hash32
 
 FILE_NAME: Final = "steps.sqlite"
@@ -30,6 +29,7 @@ CREATE TABLE IF NOT EXISTS steps (
     epoch INTEGER PRIMARY KEY, milestone INTEGER NOT NULL, finality BLOB NOT NULL, anchor BLOB NOT NULL
 );
 """
+MIGRATIONS: Final[Migrations] = {1: _TABLES}
 
 
 class StepStore:
@@ -97,14 +97,17 @@ class StepStore:
             if self._closed:
                 raise BlockStoreError(f"{self.path} is closed")
             try:
-                self._db = self._db or open_database(self.path, synchronous="NORMAL", prepare=self._prepare)
+                self._db = self._db or open_database(
+                    self.path, MIGRATIONS, synchronous="NORMAL", prepare=self._prepare
+                )
                 return self._db.execute(statement, arguments).fetchall()
+            except NewerData as error:
+                raise BlockStoreError(str(error)) from error
             except sqlite3.Error as error:
                 advice = f"stop the node and delete this file only, {database_files(self.path)}"
                 raise BlockStoreError(f"{self.path}: {error}; {remedy(error, advice)}") from error
 
     def _prepare(self, db: sqlite3.Connection) -> None:
-        db.executescript(_TABLES)
         if db.execute("SELECT genesis FROM chain").fetchall() != [(self._genesis_root,)]:
             # Peers would ban this node for the steps of a chain that the folder held before.
             db.executescript("DELETE FROM steps; DELETE FROM chain;")

@@ -16,7 +16,7 @@ from noria.childchain.hub.views import read_parameters
 from noria.childchain.messages import Batch, BlocksSummary, Entry
 from noria.childchain.parent_logs import LogMirror, Progress
 from noria.childchain.parent_tables import ParentChanged
-from noria.childchain.replica.store import mark_partial, open_store, store_errors
+from noria.childchain.replica.store import open_store, store_errors
 from noria.childchain.rules import MAX_BLOCK_ENTRIES
 from noria.execution.spec.hub_parameters import HubParameters
 from noria.primitives.disk.databases import transaction
@@ -49,8 +49,7 @@ class ParentHistory:
         self.head = head
         self.final_number = 0
         self.database = open_store(path, access.genesis_root, child)
-        with store_errors(path):
-            self._mirror = LogMirror(access, self.database, child)
+        self._mirror = LogMirror(access, self.database, child)
         self._syncing = asyncio.Lock()
 
     @classmethod
@@ -169,7 +168,6 @@ class ParentHistory:
     def prune_through(self, n: int) -> None:
         """Delete the posted blocks up to batch `n`."""
         with transaction(self.database) as database:
-            mark_partial(database)
             database.execute(
                 "UPDATE batches SET blocks = x'' "
                 "WHERE removed IS NULL AND n > ? AND n <= ? AND blocks IS NOT NULL",

@@ -18,7 +18,6 @@ from noria.bindings.logs import Topics
 from noria.childchain.hub.events import child_topic, small_topics
 from noria.childchain.messages import Batch
 from noria.childchain.parent_tables import HubTables, ParentChanged
-from noria.childchain.replica.store import mark_partial
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.network.pacing import BatchPace
 from noria.primitives.concurrency.background import loop_time
@@ -61,10 +60,6 @@ class LogMirror:
         self._child = child_topic(child)
         self._span = PAGE_BLOCKS
         self._pace = BatchPace(PAGE_BYTES, PAGE_BYTES)
-        database.execute(
-            "CREATE TABLE IF NOT EXISTS marks "
-            "(number INTEGER PRIMARY KEY, hash BLOB, digest BLOB, is_confirmed INTEGER, is_kept INTEGER)"
-        )
 
     async def sync(self, progress: Progress | None = None) -> tuple[Head, int]:
         """Read up to the head. Return it and the last final block's number, or raise `ChainAccessError`."""
@@ -80,7 +75,6 @@ class LogMirror:
         self.restore_after(batch.n)
         first = self._mark().number + 1
         with transaction(self._database) as database:
-            mark_partial(database)
             if first < batch.number:
                 database.execute("INSERT INTO gaps VALUES (?, ?, ?)", (batch.n, first, batch.number - 1))
 

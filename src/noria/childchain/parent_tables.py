@@ -19,33 +19,6 @@ from noria.childchain.hub import events
 from noria.childchain.messages import Batch, EntryKind
 from noria.primitives.hashes import keccak256
 
-_SCHEMA: Final = """
-CREATE TABLE IF NOT EXISTS operators (block INTEGER, operator BLOB);
-CREATE TABLE IF NOT EXISTS entries (id INTEGER PRIMARY KEY, block INTEGER, sent BLOB, hash BLOB, entry BLOB);
-CREATE INDEX IF NOT EXISTS entries_by_block ON entries (block);
-CREATE INDEX IF NOT EXISTS entries_by_transaction ON entries (sent);
-CREATE TABLE IF NOT EXISTS letter_blocks (block INTEGER PRIMARY KEY ON CONFLICT IGNORE);
-CREATE TABLE IF NOT EXISTS batches (
-    hash BLOB PRIMARY KEY, lineage BLOB UNIQUE, block INTEGER, removed INTEGER, n INTEGER, last INTEGER,
-    batch BLOB, blocks BLOB);
-CREATE INDEX IF NOT EXISTS batches_by_block ON batches (block);
-CREATE INDEX IF NOT EXISTS batches_by_n ON batches (removed, n);
-CREATE INDEX IF NOT EXISTS batches_by_last ON batches (removed, last);
-CREATE TABLE IF NOT EXISTS summaries (hash BLOB PRIMARY KEY, block INTEGER, summary BLOB);
-CREATE INDEX IF NOT EXISTS summaries_by_block ON summaries (block);
-CREATE TABLE IF NOT EXISTS kept_blocks (n INTEGER, root BLOB, blocks BLOB, PRIMARY KEY (n, root));
-CREATE TABLE IF NOT EXISTS finals (n INTEGER PRIMARY KEY, block INTEGER);
-CREATE INDEX IF NOT EXISTS finals_by_block ON finals (block);
-CREATE TABLE IF NOT EXISTS final_roots (n INTEGER PRIMARY KEY ON CONFLICT REPLACE, root BLOB);
-CREATE TABLE IF NOT EXISTS gaps (n INTEGER, first INTEGER, last INTEGER);
-CREATE TABLE IF NOT EXISTS pruned (n INTEGER);
-CREATE TABLE IF NOT EXISTS challenges (
-    batch BLOB, position INTEGER, block INTEGER, closed INTEGER, removed INTEGER, n INTEGER, due INTEGER,
-    challenger BLOB, event BLOB, PRIMARY KEY (batch, position));
-CREATE INDEX IF NOT EXISTS challenges_by_deadline ON challenges (closed, removed, due);
-CREATE TABLE IF NOT EXISTS claims (id INTEGER PRIMARY KEY, block INTEGER, sent BLOB);
-CREATE INDEX IF NOT EXISTS claims_by_block ON claims (block);
-"""
 _TABLES: Final = (
     "operators",
     "entries",
@@ -68,7 +41,6 @@ class HubTables:
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
-        database.executescript(_SCHEMA)
 
     def apply(self, log: EventLog) -> None:
         """Store the next log, or raise `ParentChanged` if it cannot follow the earlier ones."""

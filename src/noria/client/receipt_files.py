@@ -301,7 +301,7 @@ def verify_receipt(data: bytes, name: str = "the receipt") -> CheckedFile:
     try:
         file = msgspec.json.decode(decode_text(data), type=ReceiptFileJson)
         if file.format != FORMAT:
-            raise ValueError(f"its format is {file.format[:40]!r}, not {FORMAT!r}")
+            raise ValueError(f"its format is {file.format[:40]!r}, not {FORMAT!r}: a newer Noria may read it")
         if not 1 <= len(file.replicas) <= REPLICAS_MAX:
             raise ValueError(f"it has {len(file.replicas)} signed receipts, expected 1 to {REPLICAS_MAX}")
         return _check(file)

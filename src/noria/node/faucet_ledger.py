@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from noria.market.faucet_answers import WALLET_WEI_MAX, FaucetPaid, FaucetRefused
-from noria.primitives.disk.databases import SharedDatabase
+from noria.primitives.disk.databases import Migrations, SharedDatabase
 from noria.primitives.errors import Error, NodeError
 from noria.primitives.types import NOR, Wei
 
@@ -43,6 +43,7 @@ CREATE TABLE IF NOT EXISTS bucket (id INTEGER PRIMARY KEY, seconds REAL NOT NULL
 CREATE TABLE IF NOT EXISTS payments (request BLOB PRIMARY KEY, expires REAL, entry BLOB NOT NULL);
 CREATE INDEX IF NOT EXISTS payments_by_expiry ON payments (expires);
 """
+MIGRATIONS: Final[Migrations] = {1: _TABLES}
 
 
 class LedgerUnusable(NodeError):
@@ -98,7 +99,7 @@ class FaucetLedger:
         self._counts: Counter[tuple[str, bool]] = Counter()
         """Number of entries by client and `LedgerEntry.is_bond`."""
         self._writing = asyncio.Lock()
-        self._database = SharedDatabase(path, _TABLES, synchronous="FULL", error=self._unusable)
+        self._database = SharedDatabase(path, MIGRATIONS, synchronous="FULL", error=self._unusable)
         self._load()
         self._offset_seconds = self._seconds - clock()
 

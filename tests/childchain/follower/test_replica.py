@@ -18,6 +18,8 @@ from noria.childchain.parent_tables import ParentChanged
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.checks import read_gateway, summary_fault
 from noria.childchain.replica.outbox import Outbox
+from noria.childchain.replica.schema import MIGRATIONS
+from noria.primitives.disk.databases import run_script
 from tests.childchain.follower.world import ALICE, CHILD, NOR, OPERATOR, PAYEE, TERMS, Spy
 
 pytestmark = pytest.mark.slow
@@ -195,6 +197,7 @@ async def test_a_false_block_is_never_followed_even_if_it_is_final(world):
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 12)), min_size=1, max_size=4))
 def test_stored_paths_equal_those_of_a_tree_in_memory_after_any_rollbacks(rounds):
     with closing(sqlite3.connect(":memory:")) as database:
+        run_script(database, MIGRATIONS[1])
         outbox, leaves = Outbox(database), []
         for value, (kept, added) in enumerate(rounds):
             del leaves[kept:]

@@ -15,7 +15,6 @@ from noria.childchain.hub.limits import RATE_MIN
 from noria.childchain.node.service import ChildConfig, open_child
 from noria.childchain.replica import capacity
 from noria.childchain.replica.portal_state import PreimageKind
-from noria.childchain.replica.store import VERSION
 from noria.execution.system_contracts import PORTAL
 from noria.primitives.addresses import create_address
 from tests.childchain.follower.world import ALICE, CHILD, NOR, OPERATOR, PAYEE, TERMS, WATCHER
@@ -34,7 +33,7 @@ RELEASED_TABLES = {
 def as_released(replica):
     """Leave only the tables of release 0.6.0."""
     database = replica.history.database
-    assert database.execute("SELECT version FROM identity").fetchone() == (VERSION,)
+    database.executescript("PRAGMA application_id = 0; PRAGMA user_version = 0")
     for (table,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall():
         if table not in RELEASED_TABLES:
             database.execute(f"DROP TABLE {table}")

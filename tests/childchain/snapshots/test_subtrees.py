@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from noria.childchain.messages import OUTBOX_DEPTH, MerkleTree, Message
 from noria.childchain.replica.outbox import Outbox, subtrees
+from noria.childchain.replica.schema import MIGRATIONS
+from noria.primitives.disk.databases import run_script
 
 MESSAGES = [Message(index, bytes(20), 0, bytes(20), 1) for index in range(70)]
 
@@ -16,6 +18,8 @@ MESSAGES = [Message(index, bytes(20), 0, bytes(20), 1) for index in range(70)]
 def test_a_proven_message_has_its_path_in_every_later_tree(counts, choice):
     known, skipped, executed, last = counts
     with closing(sqlite3.connect(":memory:")) as first, closing(sqlite3.connect(":memory:")) as second:
+        for database in (first, second):
+            run_script(database, MIGRATIONS[1])
         whole, sparse = Outbox(first), Outbox(second)
         for each in MESSAGES:
             whole.put(each)

@@ -89,7 +89,7 @@ async def test_receipts_under_another_number_or_price_cost_nothing(shared, chang
 
 
 async def test_an_adopter_that_was_killed_at_once_shows_its_charge(shared):
-    earlier = EarlierWork(wei=4, count=2, last_receipts=(), last_unit=2, uploaded_bytes=0)
+    earlier = EarlierWork(wei=4, count=2, last_receipts=(), last_unit=2)
     channels = tuple(
         ParkedChannel(1, row.k, row.miner, row.price, earlier=earlier) for row in shared.job.chain.rows
     )

@@ -49,7 +49,7 @@ def test_a_missing_busy_newer_or_damaged_folder_is_refused(tmp_path: Path) -> No
     with pytest.raises(ResumeError, match="is no resume folder"):
         open_folder(tmp_path, create=False)
     with closing(open_folder(tmp_path)) as folder:
-        folder.database.query("update facts set value = '2' where name = 'version'")
+        folder.database.query("pragma user_version = 99")
     with (tmp_path / NAME / "lock").open("a+") as lock:
         assert lock_as_owner(lock) is None
         with pytest.raises(ResumeError, match=r"process \d+ uses"):

@@ -112,7 +112,7 @@ async def test_ordinary_results_need_no_enclave_column(miner: Miner, echo: Progr
     assert "enclave" not in msgspec.to_builtins(before)
     await miner.stop()
     with closing(sqlite3.connect(tmp_path / "journal.sqlite")) as journal:
-        journal.execute("ALTER TABLE receipt DROP COLUMN enclave")
+        journal.executescript("ALTER TABLE receipt DROP COLUMN enclave; PRAGMA user_version = 1")
     await miner.start()
     await client.hello()
     await client.collect_all(1)

@@ -128,10 +128,6 @@ RELEASED_INSERT = (
     "insert into jobs (chain, requester, session_key, title, node, state, budget, created, updated,"
     " pid, process_start) values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 )
-RELEASED_SELECT = (
-    "select id, chain, number, requester, session_key, title, node, state, budget, created, updated, pid,"
-    " process_start, wants_close, view, opening_nonce, opening_block from jobs"
-)
 
 
 def released_job(title: str, noted: float) -> tuple[object, ...]:
@@ -156,15 +152,6 @@ def test_a_file_of_the_first_release_opens_whole(tmp_path: Path) -> None:
         # The process may be in another container.
         assert [job.title for job in journal.leftovers(ROOT)] == ["old"]
         journal.close()
-
-
-def test_programs_of_the_first_release_open_a_file_of_this_one(journal: JobJournal) -> None:
-    create(journal)
-    with closing(sqlite3.connect(journal.path, isolation_level=None)) as database:
-        assert database.execute("pragma user_version").fetchone() == (2,)
-        database.execute(RELEASED_INSERT, released_job("theirs", 2.0))
-        assert [row[5] for row in database.execute(RELEASED_SELECT)] == ["a title", "theirs"]
-    assert [job.title for job in journal.jobs()] == ["theirs", "a title"]
 
 
 def test_a_job_of_another_container_is_orphaned_once_it_is_silent(
@@ -228,13 +215,6 @@ def test_a_job_is_left_by_a_process_that_goes_on(journal: JobJournal) -> None:
     journal.release(row)
     [job] = journal.leftovers(ROOT)
     assert (job.state, job.is_alive, job.opening_nonce, job.opening_block) == ("opening", False, 5, 10)
-
-
-def test_a_file_of_a_later_version(journal: JobJournal) -> None:
-    journal._do("pragma user_version = 99")
-    journal.close()
-    with pytest.raises(JournalError, match="version 99"):
-        JobJournal(journal.path)
 
 
 def test_it_is_in_the_user_s_folder_unless_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -484,21 +484,14 @@ async def test_secrets_are_private_and_leave_the_disk_with_their_order(world, mo
     await world.until(lambda: not holders())
 
 
-@pytest.mark.parametrize("visitor", ["0.7.0", "no jail"])
-async def test_orders_outlast_a_start_without_a_jail_but_not_a_downgrade(world, visitor):
+async def test_orders_outlast_a_start_without_a_jail(world):
     boss = await detached(world)
     await boss.order(call(boss, 0))
     await stop(world)
-    if visitor == "no jail":
-        world.miner.start_native = None
-        await world.miner.start()
-        assert await declined(known(boss)) == "no-native"
-        await stop(world)
-        world.miner.start_native = world.host
-    else:
-        # That release may have cancelled the call. This is what it does to a journal that it opens.
-        with closing(sqlite3.connect(world.miner.folder / "journal.sqlite")) as connection, connection:
-            assert connection.execute("PRAGMA user_version").fetchone() == (1,)
-            journal._prune_assignments(connection)
+    world.miner.start_native = None
     await world.miner.start()
-    assert await known(boss) == ([0] if visitor == "no jail" else [])
+    assert await declined(known(boss)) == "no-native"
+    await stop(world)
+    world.miner.start_native = world.host
+    await world.miner.start()
+    assert await known(boss) == [0]

@@ -137,15 +137,6 @@ def test_an_invalid_index_is_named(folder: Path) -> None:
         BlobStore(folder)
 
 
-def test_an_index_of_a_later_version_is_named(folder: Path) -> None:
-    BlobStore(folder).close()
-    connection = sqlite3.connect(folder / "index.sqlite")
-    connection.execute("PRAGMA user_version = 9")
-    connection.close()
-    with pytest.raises(IndexDamaged, match="has version 9, not 1: use another folder"):
-        BlobStore(folder)
-
-
 def test_without_its_index_the_store_counts_again(store: BlobStore, folder: Path, clock: Clock) -> None:
     blobs = fill(store, clock, 4)
     clock.seconds += 1

@@ -17,25 +17,23 @@ from typing import Any, Final
 
 from noria.consensus.validity import InputMissing
 from noria.consensus.votes.messages import Checkpoint
-from noria.primitives.disk.databases import BUSY_SECONDS, open_database, run_script, transaction
+from noria.primitives.disk.databases import Migrations, open_database, open_to_read, transaction
 from noria.primitives.disk.storage_faults import StorageFault, database_files, is_damaged, may_pass, remedy
 from noria.primitives.types import Address, Hash32
 from noria.work.units.ids import BlobId, blob_id
 
-SCHEMA: Final = 1
-PRUNED_SCHEMA: Final = 2
-"""The schema of a store that may lack old blocks. Versions that cannot prune refuse it."""
-EXTRACTS_SCHEMA: Final = 3
-"""The schema of a store with extracts. Versions that would overlook the hub's logs in them refuse it."""
 RANGE_MAX: Final = 1024
 """Maximum number of blocks per read."""
 _INTEGER_END: Final = 1 << 63
 """Exclusive upper bound of SQLite's integers."""
+_KEEPS_ALL: Final = 1
+_PRUNABLE: Final = 3
+"""The values of the row ``schema`` in the table ``meta``. Releases have also stored 2 for a prunable file."""
 
 _SET_META: Final = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 _TABLES: Final = """
-CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
-CREATE TABLE blocks (
+CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS blocks (
     root BLOB PRIMARY KEY,
     parent BLOB NOT NULL,
     slot INTEGER NOT NULL,
@@ -43,31 +41,31 @@ CREATE TABLE blocks (
     payload BLOB NOT NULL,
     final INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
-CREATE INDEX by_height ON blocks (height);
-CREATE INDEX by_payload ON blocks (payload);
-CREATE INDEX by_final_slot ON blocks (final, slot);
-CREATE TABLE bodies (root BLOB PRIMARY KEY, block BLOB NOT NULL, input BLOB);
-CREATE TABLE finals (epoch INTEGER PRIMARY KEY, root BLOB NOT NULL);
-CREATE TABLE verdicts (receipt BLOB PRIMARY KEY, is_right INTEGER NOT NULL, slot INTEGER NOT NULL);
-"""
-_CHUNK_TABLES: Final = (
-    "CREATE TABLE IF NOT EXISTS chunks (id BLOB PRIMARY KEY, data BLOB NOT NULL)",
-    "CREATE TABLE IF NOT EXISTS chunk_uses (root BLOB, id BLOB, PRIMARY KEY (root, id)) WITHOUT ROWID",
-    "CREATE INDEX IF NOT EXISTS by_chunk ON chunk_uses (id)",
-    """CREATE TRIGGER IF NOT EXISTS release_chunks AFTER DELETE ON bodies
-    BEGIN DELETE FROM chunk_uses WHERE root = old.root; END""",
-    """CREATE TRIGGER IF NOT EXISTS delete_unused_chunk AFTER DELETE ON chunk_uses
+CREATE INDEX IF NOT EXISTS by_height ON blocks (height);
+CREATE INDEX IF NOT EXISTS by_payload ON blocks (payload);
+CREATE INDEX IF NOT EXISTS by_final_slot ON blocks (final, slot);
+CREATE TABLE IF NOT EXISTS bodies (root BLOB PRIMARY KEY, block BLOB NOT NULL, input BLOB);
+CREATE TABLE IF NOT EXISTS finals (epoch INTEGER PRIMARY KEY, root BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS verdicts (
+    receipt BLOB PRIMARY KEY, is_right INTEGER NOT NULL, slot INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS chunks (id BLOB PRIMARY KEY, data BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS chunk_uses (root BLOB, id BLOB, PRIMARY KEY (root, id)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS by_chunk ON chunk_uses (id);
+CREATE TRIGGER IF NOT EXISTS release_chunks AFTER DELETE ON bodies
+    BEGIN DELETE FROM chunk_uses WHERE root = old.root; END;
+CREATE TRIGGER IF NOT EXISTS delete_unused_chunk AFTER DELETE ON chunk_uses
     WHEN NOT EXISTS (SELECT 1 FROM chunk_uses WHERE id = old.id)
-    BEGIN DELETE FROM chunks WHERE id = old.id; END""",
-)
-"""Blocks share the chunks of large inputs, and a chunk goes with its last block. Old files gain them too."""
-_MISMATCH_TABLES: Final = (
-    "CREATE TABLE IF NOT EXISTS mismatches"
-    " (receipt BLOB PRIMARY KEY, result BLOB NOT NULL, proposer BLOB NOT NULL, slot INTEGER NOT NULL)",
-    "CREATE INDEX IF NOT EXISTS by_proposer ON mismatches (proposer)",
-)
-"""Receipts that the first engine contradicts. Older versions would read a row in ``verdicts`` as certain."""
-_EXTRACT_TABLE: Final = "CREATE TABLE IF NOT EXISTS extracts (height INTEGER PRIMARY KEY, data BLOB NOT NULL)"
+    BEGIN DELETE FROM chunks WHERE id = old.id; END;
+CREATE TABLE IF NOT EXISTS mismatches (
+    receipt BLOB PRIMARY KEY, result BLOB NOT NULL, proposer BLOB NOT NULL, slot INTEGER NOT NULL
+);
+CREATE INDEX IF NOT EXISTS by_proposer ON mismatches (proposer);
+CREATE TABLE IF NOT EXISTS extracts (height INTEGER PRIMARY KEY, data BLOB NOT NULL);
+"""
+"""Blocks share the ``chunks`` of large inputs, and a chunk goes with its last block. ``verdicts`` are
+certain, whereas ``mismatches`` has the receipts that only the first engine has contradicted so far."""
+MIGRATIONS: Final[Migrations] = {1: _TABLES}
 
 
 class BlockStoreError(StorageFault):
@@ -75,7 +73,7 @@ class BlockStoreError(StorageFault):
 
 
 class BlockStoreForeign(BlockStoreError):
-    """The file belongs to another chain or schema version, or is not a block store."""
+    """The file belongs to another chain, or is not a block store."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +122,8 @@ class BlockStore:
     durable
         Whether ``put(durable=True)`` survives a power cut. All writes survive a killed process.
     read_only
-        Open for reading only. Another process may write at the same time.
+        Open for reading only. Another process may write at the same time. The file is not migrated, so an
+        earlier release's file offers only its blocks, their inputs and finality.
 
     Raises
     ------
@@ -132,6 +131,8 @@ class BlockStore:
         If the file belongs to another chain or is not a block store.
     BlockStoreError
         If the file cannot be opened.
+    NewerData
+        If a newer release has written the file.
     """
 
     def __init__(
@@ -142,25 +143,20 @@ class BlockStore:
         self._lock = threading.Lock()
         try:
             if read_only:
-                self._db = sqlite3.connect(
-                    f"{path.absolute().as_uri()}?mode=ro",
-                    uri=True,
-                    isolation_level=None,
-                    check_same_thread=False,
-                    timeout=BUSY_SECONDS,
-                )
+                self._db = open_to_read(path, MIGRATIONS)
             else:
                 path.parent.mkdir(parents=True, exist_ok=True)
-                self._db = open_database(path, synchronous="NORMAL")
+                self._db = open_database(path, MIGRATIONS, synchronous="NORMAL")
         except (OSError, sqlite3.OperationalError) as error:
             raise BlockStoreError(f"{path} cannot be opened: {error}; {remedy(error)}") from error
         except sqlite3.DatabaseError as error:
             raise _failure(path, error) from error
         try:
-            if read_only:
-                self._check(genesis_root)
-            else:
-                self._open(genesis_root)
+            if not read_only:
+                with self._transaction() as db:
+                    rows = [("schema", _KEEPS_ALL.to_bytes(4, "big")), ("genesis", genesis_root)]
+                    db.executemany("INSERT OR IGNORE INTO meta VALUES (?, ?)", rows)
+            self._check(genesis_root)
         except sqlite3.DatabaseError as error:
             self._db.close()
             raise _failure(path, error) from error
@@ -168,29 +164,11 @@ class BlockStore:
             self._db.close()
             raise
 
-    def _open(self, genesis_root: Hash32) -> None:
-        with self._transaction() as db:
-            if db.execute("SELECT name FROM sqlite_master WHERE name = 'meta'").fetchone() is None:
-                run_script(db, _TABLES)
-                db.executemany(
-                    "INSERT INTO meta VALUES (?, ?)",
-                    [("schema", SCHEMA.to_bytes(4, "big")), ("genesis", genesis_root)],
-                )
-        self._check(genesis_root)
-        with self._transaction() as db:
-            for statement in (*_CHUNK_TABLES, *_MISMATCH_TABLES, _EXTRACT_TABLE):
-                db.execute(statement)
-
     def _check(self, genesis_root: Hash32) -> None:
-        found = dict(self._db.execute("SELECT name, value FROM meta"))
-        if found.get("schema") not in [each.to_bytes(4) for each in (SCHEMA, PRUNED_SCHEMA, EXTRACTS_SCHEMA)]:
+        if (found := self._meta("genesis")) != genesis_root:
             raise BlockStoreForeign(
-                f"{self.path} was written by another version: use that version, or {_renewal(self.path)}"
-            )
-        if found.get("genesis") != genesis_root:
-            raise BlockStoreForeign(
-                f"{self.path} holds the chain 0x{found.get('genesis', b'').hex()}, not"
-                f" 0x{genesis_root.hex()}: use its specification or another folder"
+                f"{self.path} holds the chain 0x{found.hex()}, not 0x{genesis_root.hex()}: use its"
+                " specification or another folder"
             )
 
     def close(self) -> None:
@@ -263,7 +241,7 @@ class BlockStore:
     ) -> None:
         """Durably replace all blocks with a final checkpoint and the encoded snapshots that precede it."""
         with self._transaction(durable=True) as db:
-            _clear(db, PRUNED_SCHEMA)
+            _clear(db, _PRUNABLE)
             _insert(db, [(block, body)])
             db.execute("INSERT INTO finals VALUES (?, ?)", (epoch, block.root))
             for name in ("first_height", "first_state"):
@@ -273,7 +251,7 @@ class BlockStore:
     def clear(self) -> None:
         """Undo `begin_at`."""
         with self._transaction(durable=True) as db:
-            _clear(db, SCHEMA)
+            _clear(db, _KEEPS_ALL)
 
     def prepend(self, blocks: Sequence[tuple[StoredBlock, BlockBody]], *, signed: bool) -> None:
         """Store the oldest block's ancestors, newest first, and whether their signatures are verified."""
@@ -298,7 +276,7 @@ class BlockStore:
     @property
     def prunable(self) -> bool:
         """Whether `enable_pruning` was called on this file."""
-        return self._number("schema") >= PRUNED_SCHEMA
+        return self._number("schema") > _KEEPS_ALL
 
     @property
     def first_height(self) -> int:
@@ -311,11 +289,11 @@ class BlockStore:
         return self._number("first_state")
 
     def enable_pruning(self) -> None:
-        """Permit `prune`, and make versions that cannot prune refuse the file."""
+        """Permit `prune`."""
         if self.prunable:
             return
         with self._transaction(durable=True) as db:
-            db.execute(_SET_META, ("schema", PRUNED_SCHEMA.to_bytes(4, "big")))
+            db.execute(_SET_META, ("schema", _PRUNABLE.to_bytes(4, "big")))
 
     def release_states(self, first_state: int) -> None:
         """Record that the engine may delete the states below a height.
@@ -349,7 +327,6 @@ class BlockStore:
         """Store packed extracts by height. The write is durable, because their blocks may be deleted next."""
         with self._transaction(durable=True) as db:
             db.executemany("INSERT OR IGNORE INTO extracts VALUES (?, ?)", extracts)
-            db.execute(_SET_META, ("schema", EXTRACTS_SCHEMA.to_bytes(4, "big")))
 
     def extract(self, height: int) -> bytes | None:
         """Return the packed extract of a height, if it is stored."""

@@ -12,13 +12,15 @@ import structlog
 from noria._core import Transaction, decode_transactions
 from noria.childchain.operator.errors import OperatorError
 from noria.childchain.operator.execution import ChildExecution
-from noria.primitives.disk.databases import SharedDatabase
+from noria.primitives.disk.databases import Migrations, SharedDatabase
 from noria.primitives.disk.storage_faults import is_damaged, remedy
 
 FILE_NAME: Final = "mempool.sqlite"
 RELEASED_FILE_NAME: Final = "mempool"
 """Release 0.6.0 wrote the whole pool to this file."""
-_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS transactions (hash BLOB PRIMARY KEY, raw BLOB);\n"
+MIGRATIONS: Final[Migrations] = {
+    1: "CREATE TABLE IF NOT EXISTS transactions (hash BLOB PRIMARY KEY, raw BLOB)"
+}
 
 _log = structlog.get_logger(__name__)
 
@@ -76,7 +78,7 @@ class SavedMempool:
 
     def _open(self) -> SharedDatabase:
         if self._database is None:
-            self._database = SharedDatabase(self._path, _SCHEMA, synchronous="FULL")
+            self._database = SharedDatabase(self._path, MIGRATIONS, synchronous="FULL")
         return self._database
 
     def _read(self) -> list[bytes]:

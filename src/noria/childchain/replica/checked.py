@@ -1,7 +1,7 @@
 """The record of the batches that a replica has executed, or has taken from a snapshot.
 
-``indexed_batches`` lists the batches whose logs are in `PortalRecords`. It is apart from ``checks``, because
-older releases use the same file and do not fill it.
+``indexed_batches`` lists the batches whose logs are in `PortalRecords`. It can lag behind ``checks``, because
+releases up to 0.6.0 did not fill it.
 """
 
 from __future__ import annotations
@@ -16,17 +16,6 @@ from noria.childchain.messages import Batch
 from noria.childchain.replica.checks import FALSE_ROOT, SKIPPED_ROOT, Fault, GatewayState
 from noria.primitives.disk.databases import transaction
 
-_SCHEMA: Final = """
-CREATE TABLE IF NOT EXISTS checks (
-    n INTEGER PRIMARY KEY, lineage BLOB, outbox INTEGER, has_false_root INTEGER, unprovable INTEGER);
-CREATE INDEX IF NOT EXISTS checks_by_outbox ON checks (outbox);
-CREATE INDEX IF NOT EXISTS false_roots ON checks (n) WHERE has_false_root;
-CREATE INDEX IF NOT EXISTS unprovables ON checks (n) WHERE unprovable IS NOT NULL;
-CREATE TABLE IF NOT EXISTS outcomes (
-    id INTEGER PRIMARY KEY, number INTEGER, hash BLOB, kind TEXT, reason TEXT);
-CREATE TABLE IF NOT EXISTS indexed_batches (n INTEGER PRIMARY KEY, lineage BLOB);
-CREATE TABLE IF NOT EXISTS snapshots (n INTEGER PRIMARY KEY, false_root INTEGER);
-"""
 _UNCHALLENGED: Final = (
     "nobody challenged its outbox root in time, so invented withdrawals can take any deposit"
 )
@@ -47,7 +36,6 @@ class CheckedBatches:
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
-        database.executescript(_SCHEMA)
 
     @property
     def start_batch(self) -> int:

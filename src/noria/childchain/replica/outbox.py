@@ -12,23 +12,13 @@ from noria._core import Engine
 from noria.bindings.access_json import LogJson, decode_log
 from noria.childchain.hub.events import decode_message
 from noria.childchain.messages import EMPTY_ROOTS, OUTBOX_DEPTH, Message
-from noria.childchain.replica.portal_records import LETTER_RECIPIENT, LETTER_SENDER
-from noria.childchain.replica.store import SPARSE_VERSION, mark_partial
+from noria.childchain.replica.schema import LETTER_RECIPIENT, LETTER_SENDER
 from noria.childchain.rules import MAX_WORK
 from noria.execution.contract import Gateway
 from noria.execution.system_contracts import GATEWAY
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, Hash32
 
-_SCHEMA: Final = """
-CREATE TABLE IF NOT EXISTS messages (id INTEGER PRIMARY KEY, sender BLOB, recipient BLOB, message BLOB);
-CREATE INDEX IF NOT EXISTS messages_by_sender ON messages (sender);
-CREATE INDEX IF NOT EXISTS messages_by_recipient ON messages (recipient);
-CREATE TABLE IF NOT EXISTS nodes (
-    level INTEGER, position INTEGER, hash BLOB, PRIMARY KEY (level, position)) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS outbox_download (count INTEGER, start INTEGER, goal BLOB);
-CREATE TABLE IF NOT EXISTS skipped_batch_ends (count INTEGER PRIMARY KEY ON CONFLICT IGNORE);
-"""
 _INVOLVING: Final = f"""
 SELECT message FROM messages WHERE id IN (
     SELECT id FROM messages WHERE sender = ?1 AND id >= ?2 AND id < ?3
@@ -71,7 +61,6 @@ class Outbox:
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
-        database.executescript(_SCHEMA)
 
     @property
     def whole_count(self) -> int:
@@ -103,7 +92,6 @@ class Outbox:
 
     def skip_from(self, start: int) -> None:
         """Give up the download's goal, because the messages from `start` on are skipped."""
-        mark_partial(self._database, SPARSE_VERSION)
         self._database.execute("UPDATE outbox_download SET goal = NULL")
         # Removed batches may have left messages, which nothing will overwrite now.
         self._database.execute("DELETE FROM messages WHERE id >= ?", (start,))

@@ -30,21 +30,6 @@ PAGE_BLOCKS: Final = 32
 """Blocks whose logs are in memory at once. One block can log about a megabyte."""
 PAGE_ROWS: Final = 1_000
 _LETTER_ID: Final = slice(96, 128)
-LETTER_SENDER: Final = "substr(body, 141, 20)"
-LETTER_RECIPIENT: Final = "substr(body, 173, 20)"
-"""The addresses in a letter's fifth and sixth word. SQL counts bytes from 1."""
-_SCHEMA: Final = f"""
-CREATE TABLE IF NOT EXISTS preimages (
-    hash BLOB PRIMARY KEY, kind INTEGER, id BLOB, message INTEGER, ended INTEGER, body BLOB);
-CREATE INDEX IF NOT EXISTS preimages_by_id ON preimages (id) WHERE id IS NOT NULL;
-CREATE INDEX IF NOT EXISTS preimages_by_end ON preimages (ended) WHERE ended IS NOT NULL;
-CREATE INDEX IF NOT EXISTS sent_preimages ON preimages (message) WHERE message IS NOT NULL;
-CREATE INDEX IF NOT EXISTS local_preimages ON preimages (hash) WHERE kind != 0;
-CREATE INDEX IF NOT EXISTS letters_by_sender ON preimages ({LETTER_SENDER}, message)
-    WHERE message IS NOT NULL;
-CREATE INDEX IF NOT EXISTS letters_by_recipient ON preimages ({LETTER_RECIPIENT}, message)
-    WHERE message IS NOT NULL;
-"""
 
 
 def portal_logs(engine: Engine, batch: Batch) -> Iterator[list[EventLog]]:
@@ -76,7 +61,6 @@ class PortalRecords:
         self._engine = engine
         self._child = child
         self.is_deployed = bool(engine.code(engine.genesis_hash, PORTAL))
-        database.executescript(_SCHEMA)
 
     # ------------------------------------------------------------ reading
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from noria.childchain.messages import Batch
 from noria.childchain.replica.store import ReplicaError
-from noria.primitives.disk.databases import SharedDatabase
+from noria.primitives.disk.databases import Migrations, SharedDatabase
 from noria.primitives.disk.storage_faults import database_files, remedy
 
 _SCHEMA: Final = """
@@ -20,6 +20,7 @@ CREATE INDEX IF NOT EXISTS batches_by_n ON batches (n, root);
 CREATE TABLE IF NOT EXISTS unsettled (
     hash BLOB PRIMARY KEY, n INTEGER, expiry INTEGER, size INTEGER, work INTEGER);
 """
+MIGRATIONS: Final[Migrations] = {1: _SCHEMA}
 
 
 class UnsettledBatch(NamedTuple):
@@ -38,7 +39,7 @@ class SignedBatches:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._database = SharedDatabase(path, _SCHEMA, synchronous="FULL", error=self._error)
+        self._database = SharedDatabase(path, MIGRATIONS, synchronous="FULL", error=self._error)
 
     def close(self) -> None:
         """Close the file."""

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from noria.childchain.replica.schema import MIGRATIONS
 from noria.primitives.disk.databases import open_database
 from noria.primitives.disk.storage_faults import database_files, remedy
 from noria.primitives.errors import Error
 
-VERSION: Final = 1
-PARTIAL_VERSION: Final = 2
-"""The version once old batches are skipped or pruned. Older releases would misread such a file."""
-SPARSE_VERSION: Final = 3
-"""The version once messages are skipped too. Older releases would miss withdrawals in such a file."""
+_LAST_UNNUMBERED_VERSION: Final = 3
+"""The value of the column ``identity.version``, which releases up to 0.8.0 used in place of migrations."""
 LAST_COPY: Final = (
     "if the child has keepers, move files away instead of deleting them: they may be the last copy"
 )
@@ -39,23 +37,17 @@ def store_errors(path: Path) -> Iterator[None]:
         raise ReplicaError(f"cannot use {path}: {error}; {remedy(error, advice)}") from error
 
 
-def mark_partial(database: sqlite3.Connection, version: int = PARTIAL_VERSION) -> None:
-    """Record that the file may lack old batches, or with `SPARSE_VERSION` also old messages."""
-    database.execute("UPDATE identity SET version = max(version, ?)", (version,))
-
-
 def open_store(path: Path, genesis_root: bytes, child: int) -> sqlite3.Connection:
-    """Open or create a child's database, or raise `ReplicaError`."""
-    with store_errors(path), ExitStack() as on_failure:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        database = open_database(path, synchronous="NORMAL")
-        on_failure.callback(database.close)
-        database.execute("CREATE TABLE IF NOT EXISTS identity (version INTEGER, root BLOB, child INTEGER)")
-        expected = (VERSION, genesis_root, child)
-        found = database.execute("SELECT * FROM identity").fetchone()
+    """Open or create a child's database, or raise `ReplicaError` or `NewerData`."""
+
+    def check_owner(database: sqlite3.Connection) -> None:
+        found = database.execute("SELECT root, child FROM identity").fetchone()
         if found is None:
-            database.execute("INSERT INTO identity VALUES (?, ?, ?)", expected)
-        elif found[0] not in (VERSION, PARTIAL_VERSION, SPARSE_VERSION) or found[1:] != expected[1:]:
-            raise ReplicaError(f"{path} belongs to another child, network or version: use another folder")
-        on_failure.pop_all()
-    return database
+            row = (_LAST_UNNUMBERED_VERSION, genesis_root, child)
+            database.execute("INSERT INTO identity VALUES (?, ?, ?)", row)
+        elif found != (genesis_root, child):
+            raise ReplicaError(f"{path} belongs to another child or network: use another folder")
+
+    with store_errors(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        return open_database(path, MIGRATIONS, synchronous="NORMAL", prepare=check_owner)

@@ -12,6 +12,7 @@ from noria.childchain.replica.checked import CheckedBatch
 from noria.childchain.replica.outbox import Outbox
 from noria.childchain.replica.portal_records import PortalRecords
 from noria.childchain.replica.portal_state import PortalState
+from noria.childchain.replica.schema import MIGRATIONS
 from noria.childchain.snapshots.account import answer_account
 from noria.childchain.snapshots.offers import encode_offer
 from noria.childchain.snapshots.outbox import answer_messages
@@ -61,7 +62,7 @@ class SnapshotServer:
         if part == ANCESTORS:
             return answer_ancestors(engine, request)
         # The replica's own connection belongs to the event loop.
-        with closing(open_database(replica.history.path, synchronous="NORMAL")) as database:
+        with closing(open_database(replica.history.path, MIGRATIONS, synchronous="NORMAL")) as database:
             records = PortalRecords(database, engine, replica.child)
             if part == MESSAGES:
                 return answer_messages(Outbox(database), records, final.outbox, request)

@@ -10,8 +10,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from noria.market.requester.journal import JournalError, journal_failure
-from noria.primitives.disk.databases import open_database, transaction
+from noria.market.requester.journal import JournalError, connect, journal_failure
+from noria.primitives.disk.databases import transaction
 from noria.primitives.voice import LOGGER
 
 JOB_BYTES_MAX: Final = 1 << 20
@@ -20,12 +20,6 @@ JOBS_MAX: Final = 16
 ENTRY_BYTES: Final = 80
 """About the size of an entry without its label and its text."""
 
-_TABLE: Final = """
-create table if not exists log_entries (
-    job integer not null, start integer not null, stop integer not null,
-    unit blob not null, label text not null, text text not null, primary key (job, stop)
-)
-"""
 _DELETE_OLD_JOBS: Final = """
 delete from log_entries where job in (
     select job from log_entries group by job order by max(rowid) desc limit -1 offset ?
@@ -106,8 +100,7 @@ def _append(journal: Path, job: int, entries: deque[LogEntry], written: int) -> 
 @contextmanager
 def _opened(journal: Path) -> Iterator[sqlite3.Connection]:
     try:
-        with closing(open_database(journal, synchronous="NORMAL")) as database:
-            database.execute(_TABLE)
+        with closing(connect(journal)) as database:
             yield database
     except (OSError, sqlite3.Error) as error:
         raise journal_failure(journal, "used", error) from error

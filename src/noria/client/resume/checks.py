@@ -19,17 +19,11 @@ import msgspec
 from noria.client.resume.folder import ResumeFolder
 from noria.market.requester.verification.policy import VerificationPolicy
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.primitives.disk.databases import run_script
 from noria.primitives.types import Address, Hash32
 
 if TYPE_CHECKING:
     from noria.market.requester.status import JobView
 
-SCHEMA: Final = """
-create table if not exists audited (run blob primary key);
-create table if not exists bans (chain blob, miner blob, until real, primary key (chain, miner, until));
-create table if not exists void (run blob, unit blob, primary key (run, unit));
-"""
 WEAKER: Final = "weaker checks"
 UNAUDITED: Final = "unfinished or failed audits"
 BANNED: Final = "a banned miner"
@@ -62,8 +56,6 @@ class ReuseChecks:
         self._bans: dict[Hash32, dict[Address, float]] = {}
         self._chains: set[Hash32] = set()
         self._trusted: set[tuple[Hash32, Address]] = set()
-        with folder.database.transaction() as database:
-            run_script(database, SCHEMA)
 
     def of(self, result: VerifiedResult) -> VerificationRecord:
         """Return how a new result was checked."""

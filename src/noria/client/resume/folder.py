@@ -14,17 +14,16 @@ from typing import Final
 
 from noria.client.files.output import expanded
 from noria.client.resume.errors import ResumeError
+from noria.client.resume.schema import MIGRATIONS
 from noria.primitives.disk.databases import SharedDatabase, create_private
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder
-from noria.primitives.disk.storage_faults import is_disk_full, remedy
+from noria.primitives.disk.storage_faults import NewerData, is_disk_full, remedy
 
 NAME: Final = ".noria-resume"
-VERSION: Final = 1
 FLUSH_SECONDS: Final = 0.05
 """The pause between two flushes, so that one write to the disk covers many commits."""
 CLOSE_SECONDS: Final = 60.0
-SCHEMA: Final = "create table if not exists facts (name text primary key, value) without rowid;"
 
 
 class ResumeFolder:
@@ -52,14 +51,14 @@ class ResumeFolder:
         with ExitStack() as opened:
             try:
                 self._lock_folder(opened)
+                self.database = SharedDatabase(
+                    self.private / "results", MIGRATIONS, synchronous="NORMAL", error=self._error
+                )
+            except NewerData as error:
+                raise ResumeError(str(error)) from error
             except OSError as error:
                 raise self._error(error) from error
-            self.database = SharedDatabase(
-                self.private / "results", SCHEMA, synchronous="NORMAL", error=self._error
-            )
             opened.callback(self.database.close)
-            if self.fact("version", b"%d" % VERSION) != b"%d" % VERSION:
-                raise ResumeError(f"a newer release of Noria wrote {path}: upgrade, or name another folder")
             self.id = self.fact("id", os.urandom(16))
             self.flush()
             self._flusher = threading.Thread(target=self._flush_in_groups, name="noria-resume", daemon=True)

@@ -20,7 +20,7 @@ from noria.datasets.owner.rules import SMALLEST_GROUP_MAX, Rules
 from noria.datasets.person import DeclaredPerson
 from noria.datasets.running import Outcome
 from noria.primitives.addresses import checksum_address
-from noria.primitives.disk.databases import create_private, open_database, transaction
+from noria.primitives.disk.databases import Migrations, create_private, open_database, transaction
 from noria.primitives.hashes import blake3
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import Address
@@ -30,8 +30,8 @@ ATTEMPTS_MAX: Final = 3
 """Machine failures after which a question is refused until its script is approved again."""
 Review: TypeAlias = Literal["waiting", "released", "withheld"]
 
-# Amounts are text, because they exceed SQLite's integers. A later release only adds tables, so an older
-# service can go on running. Such a service knows no tightened rules, so the trigger holds all its results.
+# Amounts are text, because they exceed SQLite's integers. The trigger `hold` also holds the result of a
+# question that was running while the owner tightened the rules.
 # `spent` and `table_replies` belong to `noria.datasets.tabulation.budget`.
 _SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS approvals (id INTEGER PRIMARY KEY, script BLOB, name, source, choices, fuel, runs);
@@ -53,6 +53,7 @@ CREATE TABLE IF NOT EXISTS table_replies (hash BLOB PRIMARY KEY, question TEXT);
 CREATE TRIGGER IF NOT EXISTS hold AFTER INSERT ON outcomes WHEN EXISTS (SELECT 1 FROM tightenings)
     BEGIN UPDATE outcomes SET review = 'waiting' WHERE id = NEW.id; END;
 """
+MIGRATIONS: Final[Migrations] = {1: _SCHEMA}
 
 
 class NotAllowed(DataError):
@@ -163,7 +164,7 @@ class Database:
 
     def __init__(self, path: Path) -> None:
         create_private(path)
-        self.connection = open_database(path, synchronous="FULL", prepare=lambda c: c.executescript(_SCHEMA))
+        self.connection = open_database(path, MIGRATIONS, synchronous="FULL")
         self.connection.row_factory = sqlite3.Row
         self._execute = self.connection.execute
 

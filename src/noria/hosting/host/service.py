@@ -32,6 +32,7 @@ from noria.hosting.links import Links
 from noria.hosting.messages import MalformedAppMessage, RescuedState, caller_digest
 from noria.hosting.runner import Runner
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time, stop_tasks
+from noria.primitives.disk.storage_faults import NewerData
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_HASH, Address, Hash32
 
@@ -177,7 +178,7 @@ class Host:
                 await self._follow(app, head, is_seated=app in hosted and self.limit > 0)
             except (MalformedAppMessage, *STORAGE_ERRORS) as error:
                 self._report(f"{self._path(app)} is unusable ({error}): free disk space, or delete the file")
-            except ChainAccessError as error:
+            except (ChainAccessError, NewerData) as error:
                 self._report(str(error))
             except Exception as error:
                 self._report_fault(app, error)

@@ -10,7 +10,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from noria.primitives.disk.databases import SharedDatabase, create_private
+from noria.primitives.disk.databases import Migrations, SharedDatabase, create_private
 from noria.work.files.manifest import EMPTY_FOLDER, Folder, FolderId, InvalidFolder
 from noria.work.units.ids import BlobId
 
@@ -28,6 +28,7 @@ CREATE TABLE IF NOT EXISTS chunks (id BLOB PRIMARY KEY, data BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS records (name TEXT PRIMARY KEY, value BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS log (end INTEGER PRIMARY KEY, time INTEGER NOT NULL, text BLOB NOT NULL);
 """
+MIGRATIONS: Final[Migrations] = {1: _SCHEMA}
 
 
 class AppStore:
@@ -42,8 +43,8 @@ class AppStore:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         create_private(path)
         self._path = path
-        self._writer = SharedDatabase(path, _SCHEMA, synchronous="FULL")
-        self._reader = SharedDatabase(path, synchronous="FULL")
+        self._writer = SharedDatabase(path, MIGRATIONS, synchronous="FULL")
+        self._reader = SharedDatabase(path, MIGRATIONS, synchronous="FULL")
         self._unused_since: dict[BlobId, float] = {}
         self.folder = lru_cache(8)(self._folder)
 

@@ -209,6 +209,6 @@ class MinerService:
         """Return the miner's own share for each of the last `count` days, and the wei still to be paid."""
         return await self._context.journal.by_day(count, self._context.rules.fee_basis_points)
 
-    async def hosting_income(self) -> dict[date, int]:
-        """Return the wei that hosting paid on each day, after the protocol fee."""
+    async def hosting_income(self) -> int:
+        """Return the wei that hosting has ever paid, after the protocol fee."""
         return await self._context.journal.hosting_income()

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.market.requester.journal_rows import StoredBan, StoredReceipt, first_series
-from noria.market.requester.journal_schema import ADDED_COLUMNS, ADDED_TABLES, SCHEMA, missing_columns
+from noria.market.requester.journal_schema import MIGRATIONS
 from noria.market.requester.lifecycle import owner
 from noria.market.requester.verification import evidence as stored
 from noria.market.requester.verification.verified_result import SignedReceipt
-from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
-from noria.primitives.disk.storage_faults import database_files, remedy
+from noria.primitives.disk.databases import create_private, open_database, transaction
+from noria.primitives.disk.storage_faults import NewerData, database_files, remedy
 from noria.primitives.errors import Error
 from noria.primitives.system import identity
 from noria.primitives.system.processes import start_of
@@ -49,8 +49,6 @@ its row counts only while its process lives. Once the job opens, it gets another
 BRANCH_STRIDE: Final = 1 << 16
 """After a reorganisation, several assignments of a job can have one index. The column ``k`` of a receipt
 therefore holds a *series*: the index, plus this number for each earlier assignment with that index."""
-VERSION: Final = 2
-"""Schema version. Added columns and tables do not change it, so that earlier releases can open the file."""
 
 
 class JournalError(Error):
@@ -64,6 +62,18 @@ def journal_failure(path: Path, verb: str, error: Exception) -> JournalError:
         "but neither the wallet nor their budgets: `noria job list` finds the jobs on the chain"
     )
     return JournalError(f"the journal {path} cannot be {verb}: {error}; {remedy(error, advice)}")
+
+
+def connect(path: Path) -> sqlite3.Connection:
+    """Open a journal's file, and create or migrate it if necessary. Raise `JournalError`."""
+    try:
+        # Create the file first, so that other users can never read it.
+        create_private(path)
+        return open_database(path, MIGRATIONS, synchronous="NORMAL", busy_seconds=BUSY_SECONDS)
+    except NewerData as error:
+        raise JournalError(str(error)) from error
+    except (OSError, sqlite3.Error) as error:
+        raise journal_failure(path, "opened", error) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,34 +179,9 @@ class JobJournal:
         self._lock = threading.Lock()
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # Create the file first, so that other users can never read it.
-            create_private(self.path)
-            self._database = open_database(
-                self.path, synchronous="NORMAL", busy_seconds=BUSY_SECONDS, prepare=self._prepare
-            )
-        except (OSError, sqlite3.Error) as error:
+        except OSError as error:
             raise journal_failure(self.path, "opened", error) from error
-
-    def _prepare(self, database: sqlite3.Connection) -> None:
-        """Create missing tables and columns."""
-        has_tables = all(database.execute(f"pragma table_info({name})").fetchall() for name in ADDED_TABLES)
-        if self._version(database) == VERSION and has_tables and not missing_columns(database):
-            return
-        with transaction(database):
-            # Check again: another process may have migrated the file meanwhile.
-            self._version(database)
-            run_script(database, SCHEMA + stored.EVIDENCE_SCHEMA)
-            for name in missing_columns(database):
-                database.execute(f"alter table jobs add column {name} {ADDED_COLUMNS[name]}")
-            database.execute(f"pragma user_version = {VERSION}")
-
-    def _version(self, database: sqlite3.Connection) -> int:
-        version: int = database.execute("pragma user_version").fetchone()[0]
-        if not 0 <= version <= VERSION:
-            raise JournalError(
-                f"{self.path} has version {version}, but this release reads versions 1 to {VERSION}"
-            )
-        return version
+        self._database = connect(self.path)
 
     def close(self) -> None:
         """Close the file."""

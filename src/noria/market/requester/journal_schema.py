@@ -3,7 +3,13 @@
 import sqlite3
 from typing import Final
 
-SCHEMA: Final = """
+from noria.primitives.disk.databases import Migrations, add_missing_columns, run_script
+from noria.work.units.receipts import RECEIPT_BYTES
+
+FAILED: Final = f"substr(receipt, {RECEIPT_BYTES - 16}, 1) != x'00'"
+"""The condition that a receipt has a bad status. Only fuel and weight follow the status."""
+
+_TABLES: Final = f"""
 create table if not exists jobs (
     id integer primary key,
     chain blob not null,
@@ -19,12 +25,7 @@ create table if not exists jobs (
     pid integer not null,
     process_start integer not null,
     wants_close integer not null default 0,
-    view blob,
-    opening_nonce integer,
-    opening_block integer,
-    machine text,
-    lingers_until real,
-    snapshot blob
+    view blob
 );
 create index if not exists jobs_by_number on jobs (chain, number);
 create table if not exists receipts (
@@ -57,22 +58,52 @@ create table if not exists top_ups (
     counted_by blob
 );
 create index if not exists top_ups_by_number on top_ups (chain, number);
+create table if not exists evidence (
+    job integer not null references jobs (id),
+    k integer not null,
+    receipt blob not null,
+    signature blob not null,
+    program blob not null,
+    fuel_limit integer not null,
+    input_bytes integer not null,
+    input blob,
+    status integer not null,
+    output blob not null,
+    fuel integer not null,
+    basis text not null,
+    milliseconds integer not null,
+    public integer not null,
+    unique (job, receipt)
+);
+create index if not exists failed_receipts on receipts (job, k, position) where {FAILED};
+create table if not exists outputs (
+    job integer not null, unit blob not null, path blob not null, primary key (job, unit)
+) without rowid;
+create table if not exists exceptions (
+    job integer not null, k integer not null, position integer not null, traceback blob not null,
+    primary key (job, k, position)
+);
+create table if not exists results (
+    job integer not null, rank integer not null, k integer, position integer, label text not null,
+    miners blob not null, cost text not null, is_counted integer not null, primary key (job, rank)
+) without rowid;
+create table if not exists summaries (job integer primary key, summary blob not null);
+create table if not exists log_entries (
+    job integer not null, start integer not null, stop integer not null,
+    unit blob not null, label text not null, text text not null, primary key (job, stop)
+);
 """
 
 
-ADDED_TABLES: Final = ("evidence", "top_ups")
-"""Tables that files of earlier releases lack."""
-ADDED_COLUMNS: Final = {
-    "opening_nonce": "integer",
-    "opening_block": "integer",
-    "machine": "text",
-    "lingers_until": "real",
-    "snapshot": "blob",
-}
-"""Columns of `jobs` that files of earlier releases lack."""
+def _create_missing(database: sqlite3.Connection) -> None:
+    run_script(database, _TABLES)
+    add_missing_columns(database, "jobs", "opening_nonce integer", "opening_block integer", "machine text")
+    add_missing_columns(database, "jobs", "lingers_until real", "snapshot blob")
 
 
-def missing_columns(database: sqlite3.Connection) -> list[str]:
-    """Return the names of the columns that the table of jobs lacks."""
-    present = {name for _, name, *_ in database.execute("pragma table_info(jobs)")}
-    return [name for name in ADDED_COLUMNS if name not in present]
+MIGRATIONS: Final[Migrations] = {2: _create_missing}
+"""All releases up to 0.8.0 have written the number 2, and refuse a higher one.
+
+All of a user's scripts share the file, and each opens it repeatedly, also to close its job. A higher number
+therefore stops the scripts of the previous release that are still running.
+"""

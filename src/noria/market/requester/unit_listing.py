@@ -1,7 +1,4 @@
-"""Pages of a job's receipts and results, with its summary, its exceptions and the files of its outputs.
-
-This adds an index and four tables to the requester's journal. Earlier releases can still use the file.
-"""
+"""Pages of a job's receipts and results, with its summary, its exceptions and the files of its outputs."""
 
 from __future__ import annotations
 
@@ -17,35 +14,19 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from noria.market.requester.job_summary import FAILURES_MAX, JobSummary
-from noria.market.requester.journal import JobJournal, JournalError, journal_failure
+from noria.market.requester.journal import JobJournal, JournalError, connect, journal_failure
 from noria.market.requester.journal_rows import first_series
+from noria.market.requester.journal_schema import FAILED
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.primitives.disk.databases import open_database, run_script, transaction
+from noria.primitives.disk.databases import transaction
 from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.reports import split_prints, split_report
-from noria.work.units.receipts import RECEIPT_BYTES, Receipt, ReceiptError, decode_receipt
+from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
 WHOLE_JOB: Final = b""
 """In place of a unit id, names the file or folder with all results."""
-# Only fuel and weight follow a receipt's status.
-_FAILED: Final = f"substr(receipt, {RECEIPT_BYTES - 16}, 1) != x'00'"
-_INDEX: Final = f"create index if not exists failed_receipts on receipts (job, k, position) where {_FAILED}"
-_TABLES: Final = """
-create table if not exists outputs (
-    job integer not null, unit blob not null, path blob not null, primary key (job, unit)
-) without rowid;
-create table if not exists exceptions (
-    job integer not null, k integer not null, position integer not null, traceback blob not null,
-    primary key (job, k, position)
-);
-create table if not exists results (
-    job integer not null, rank integer not null, k integer, position integer, label text not null,
-    miners blob not null, cost text not null, is_counted integer not null, primary key (job, rank)
-) without rowid;
-create table if not exists summaries (job integer primary key, summary blob not null);
-"""
 GROUP_RANKS: Final = 1 << 40
 """The results of the summary's failure `n` have ranks above `n` times this. All other results follow."""
 _OTHER_RANKS: Final = (FAILURES_MAX + 1) * GROUP_RANKS
@@ -59,9 +40,9 @@ _FIRST: Final = (
     f" where job = ?1 and rank between ?2 and ?2 + {GROUP_RANKS - 1} order by rank limit 1"
 )
 _GROUPS: Final = (
-    f"receipts indexed by failed_receipts {_JOINED} where {_FAILED}",
-    f"exceptions cross join receipts using (job, k, position) where not ({_FAILED})",
-    f"receipts {_JOINED} where not ({_FAILED}) and traceback is null",
+    f"receipts indexed by failed_receipts {_JOINED} where {FAILED}",
+    f"exceptions cross join receipts using (job, k, position) where not ({FAILED})",
+    f"receipts {_JOINED} where not ({FAILED}) and traceback is null",
 )
 """The listing's order: units with a bad status, functions that raised, and the rest."""
 _RAISED: Final = OUTPUT_MAGIC + b"X"
@@ -158,7 +139,6 @@ class UnitListing:
     def page(self, after: UnitKey, count: int, *, only_failed: bool = False) -> list[ListedUnit]:
         """Return up to `count` receipts that follow a key."""
         rest = "and job = ? and (k, position) > (?, ?) order by k, position limit ?"
-        self._rows(_INDEX)
         found: list[ListedUnit] = []
         for group in _GROUPS[after.group : -1 if only_failed else None]:
             found += self._units(f"{group} {rest}", after.k, after.position, count - len(found))
@@ -283,8 +263,7 @@ class UnitListing:
     def _opened(self) -> Iterator[sqlite3.Connection]:
         try:
             if self._database is None:
-                self._database = open_database(self._path, synchronous="NORMAL")
-                run_script(self._database, _TABLES)
+                self._database = connect(self._path)
             yield self._database
         except sqlite3.Error as error:
             raise journal_failure(self._path, "used", error) from error

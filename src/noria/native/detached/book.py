@@ -31,7 +31,7 @@ from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.native.assignment.attempts import Attempt, NativeUnit
 from noria.native.bootstrap import segments
 from noria.native.result import NativeResult
-from noria.primitives.disk.databases import SharedDatabase
+from noria.primitives.disk.databases import Migrations, SharedDatabase
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import atomic_file, hide_from_git, sync_folder
 from noria.primitives.system.storage import sync_descriptor
@@ -55,6 +55,7 @@ create table if not exists orders (
 );
 create table if not exists results (nonce blob primary key, spool text not null, result blob not null);
 """
+MIGRATIONS: Final[Migrations] = {1: SCHEMA}
 
 
 class OrderBookError(JobError):
@@ -177,7 +178,7 @@ class OrderBook:
                 if not try_lock(stack.enter_context((folder / "lock").open("a"))):
                     raise OrderBookError(f"another executor uses {folder}: shut it down, or end its process")
                 path = folder / "orders-1.sqlite"
-                self._database = SharedDatabase(path, SCHEMA, synchronous="FULL", error=self._failure)
+                self._database = SharedDatabase(path, MIGRATIONS, synchronous="FULL", error=self._failure)
                 stack.callback(self._database.close)
                 self._delete_unsaved_spools()
             except OSError as error:

@@ -99,7 +99,6 @@ class Explorer:
         if self._node.market is None:
             return None
         days, unpaid = await self._node.market.earnings_by_day(count)
-        hosting = await self._node.market.hosting_income()
         rows = [
             {
                 "day": day.isoformat(),
@@ -108,7 +107,7 @@ class Explorer:
                 "lostWei": str(sums.lost),
                 "gasWei": str(sums.gas),
                 "rewardWei": str(sums.reward),
-                "hostingWei": str(hosting.get(day, 0)),
+                "hostingWei": str(sums.hosting),
                 "fuel": str(sums.fuel),
                 "units": sums.units,
                 "blocks": sums.blocks,

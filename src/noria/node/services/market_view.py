@@ -102,7 +102,7 @@ async def earnings(node: FullNode, limit: int) -> dict[str, Any] | None:
             "paidWei": str(totals.paid),
             "gasWei": str(totals.gas),
             "creditedWeight": totals.credited,
-            "hostingWei": str(sum((await node.market.hosting_income()).values())),
+            "hostingWei": str(await node.market.hosting_income()),
         },
         "jobs": [_assignment(assignment) for assignment in found.assignments],
     }

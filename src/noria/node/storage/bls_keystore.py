@@ -121,7 +121,8 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
         raise DamagedKeystore(f"key file {path}: not an EIP-2335 key file") from None
     if found.version != VERSION:
         raise DamagedKeystore(
-            f"key file {path}: version {found.version} is not {VERSION}: it holds no BLS key"
+            f"key file {path}: version {found.version} is not {VERSION}: "
+            + ("keep the file, and update Noria" if found.version > VERSION else "it holds no BLS key")
         )
     _check_work(path, found.crypto.kdf)
     try:

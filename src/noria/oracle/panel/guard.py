@@ -9,6 +9,7 @@ from typing import Final
 from noria.oracle.observation import Observation
 from noria.oracle.panel.messages import RoundKey, Statement
 from noria.oracle.panel.storage import open_storage
+from noria.primitives.disk.databases import Migrations
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
@@ -22,6 +23,7 @@ _SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS signed (time INTEGER, question BLOB, statement BLOB, UNIQUE (time, question));
 CREATE TABLE IF NOT EXISTS forgotten (id INTEGER PRIMARY KEY, until INTEGER NOT NULL);
 """
+MIGRATIONS: Final[Migrations] = {1: _SCHEMA}
 
 
 class UnsafeToSign(Error):
@@ -44,7 +46,7 @@ class SigningGuard:
     def __init__(self, path: Path, genesis_root: Hash32, now_seconds: float) -> None:
         self._genesis_root = genesis_root
         self.started_seconds = int(now_seconds) + AHEAD_SECONDS
-        self._storage = open_storage(path, _SCHEMA, "FULL")
+        self._storage = open_storage(path, MIGRATIONS, "FULL")
         with self._storage.transaction() as database:
             database.execute("INSERT OR IGNORE INTO forgotten VALUES (0, ?)", (self.started_seconds,))
 

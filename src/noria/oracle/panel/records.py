@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.oracle.panel.storage import open_storage
+from noria.primitives.disk.databases import Migrations
 from noria.work.units.ids import blob_id
 
 KEEP_SECONDS: Final = 86_400
@@ -28,6 +29,7 @@ CREATE TRIGGER IF NOT EXISTS removed AFTER DELETE ON records BEGIN
     UPDATE used SET bytes = bytes - length(old.data) - {ROW_BYTES} WHERE of_request = old.of_request;
 END;
 """
+MIGRATIONS: Final[Migrations] = {1: _SCHEMA}
 _DELETE_OLDEST: Final = """
 DELETE FROM records WHERE rowid = (
     SELECT min(rowid) FROM records
@@ -46,7 +48,7 @@ class RecordStore:
     def __init__(self, path: Path, quota_bytes: int, clock: Callable[[], float]) -> None:
         self._quota_bytes = quota_bytes
         self._clock = clock
-        self._storage = open_storage(path, _SCHEMA, "NORMAL")
+        self._storage = open_storage(path, MIGRATIONS, "NORMAL")
 
     def add(self, record: bytes, *, of_request: bool) -> None:
         """Store a request's record for a day, or a feed's until `keep` has had its chance."""

@@ -1,4 +1,18 @@
-"""Connections and transactions for SQLite files that several processes share."""
+"""Connections, transactions and migrations for SQLite files that several processes share.
+
+Each store describes its tables as numbered *migrations*. A file records the number of the last one that it
+has had as its ``user_version``. Opening a file applies the later ones in one transaction, so a crash or a
+full disk leaves the file as it was. A new file gets all of them. A file with a higher number is refused::
+
+    MIGRATIONS: Final[Migrations] = {1: _TABLES, 2: "ALTER TABLE jobs ADD COLUMN owner TEXT;"}
+
+To change a store, add a migration, and never edit a released one. A process of the previous release may
+have the file open during an update. Unless a lock excludes that, only add what its statements survive.
+
+Releases up to 0.8.0 added tables and columns without changing ``user_version``, so their numbers do not tell
+a file's shape. Such a file lacks Noria's ``application_id``, and gets all migrations too. A store's first
+migration therefore creates only what is missing, with ``IF NOT EXISTS`` and `add_missing_columns`.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +21,22 @@ import re
 import sqlite3
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeAlias
 
 from noria.primitives.disk.file_lock import missing_locks
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.disk.storage_faults import require_known_format
 from noria.primitives.system.storage import file_system_of
+
+Migrations: TypeAlias = Mapping[int, str | Callable[[sqlite3.Connection], object]]
+"""A store's migrations by their numbers. Each is a script of SQL, or a function that changes the file."""
 
 BUSY_SECONDS: Final = 10.0
 """How long a process waits for another one's write."""
+_APPLICATION_ID: Final = int.from_bytes(b"NORB")
 _RETRY_SECONDS: Final = 0.005
 _CREATING: Final = threading.Lock()
 _NETWORK_FILE_SYSTEMS: Final = re.compile(
@@ -31,33 +50,27 @@ class SharedDatabase:
 
     Parameters
     ----------
-    schema
-        The statements that create the missing tables, if this connection should do that.
-    synchronous
+    migrations, synchronous
         As for `open_database`.
     error
         Returns the owner's error for a failure of the file. Without it, the failure itself is raised.
+        `NewerData` is always raised as it is.
     """
 
     def __init__(
         self,
         path: Path,
-        schema: str = "",
+        migrations: Migrations,
         *,
         synchronous: Literal["OFF", "NORMAL", "FULL"],
         error: Callable[[Exception], Exception] | None = None,
     ) -> None:
-        def create_tables(connection: sqlite3.Connection) -> None:
-            sync_folder(path.parent)
-            with transaction(connection):
-                run_script(connection, schema)
-
         self._lock = threading.Lock()
         self._error = error
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             self._connection = open_database(
-                path, synchronous=synchronous, prepare=create_tables if schema else None
+                path, migrations, synchronous=synchronous, prepare=lambda _: sync_folder(path.parent)
             )
         except (OSError, sqlite3.Error) as cause:
             if error is None:
@@ -105,12 +118,13 @@ def create_private(path: Path, *, follow_symlinks: bool = True) -> None:
 
 def open_database(
     path: Path,
+    migrations: Migrations,
     *,
     synchronous: Literal["OFF", "NORMAL", "FULL"],
     busy_seconds: float = BUSY_SECONDS,
     prepare: Callable[[sqlite3.Connection], object] | None = None,
 ) -> sqlite3.Connection:
-    """Open a file with a write-ahead log, and create it if it is missing.
+    """Open a file with a write-ahead log. Create it if it is missing, and migrate it if it is old.
 
     Any thread may use the connection, one at a time. A single statement is a transaction of its own; use
     `transaction` for several.
@@ -122,25 +136,33 @@ def open_database(
     ----------
     path
         Path of the database file.
+    migrations
+        The store's migrations; see the module's docstring.
     synchronous
         SQLite's level: with ``FULL`` a commit survives a power cut, with ``NORMAL`` the last ones may be
         lost, with ``OFF`` the file may be damaged. A commit always survives a killed process.
     busy_seconds
         How long to wait while another process holds the file's lock.
     prepare
-        Creates the tables, and checks the file's version and owner. Its exception closes the file.
+        Runs after the migrations, for example to check the file's owner. Its exception closes the file.
 
     Raises
     ------
+    NewerData
+        If a newer release has written the file.
     sqlite3.Error
-        If the file cannot be opened or is not a database.
+        If the file cannot be opened or migrated, or is not a database.
     """
     connection = sqlite3.connect(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False)
     try:
+        # This comes before any write, so that a newer release's file stays as it is.
+        is_outdated = bool(_pending(connection, path, migrations))
         connection.execute(f"PRAGMA synchronous = {synchronous}")
         # Only macOS has this stronger flush, and needs it for a power cut.
         connection.execute("PRAGMA fullfsync = ON")
         _set_journal_mode(connection, "DELETE" if is_on_network(path) else "WAL", busy_seconds)
+        if is_outdated:
+            _migrate(connection, path, migrations)
         if prepare is not None:
             prepare(connection)
     except BaseException as error:
@@ -151,6 +173,52 @@ def open_database(
             raise sqlite3.OperationalError(missing.strerror) from error
         raise
     return connection
+
+
+def open_to_read(path: Path, migrations: Migrations) -> sqlite3.Connection:
+    """Open an existing file without changing it, or raise as `open_database` does.
+
+    The file is not migrated, so the caller may query only what every release's files have.
+    """
+    address = f"{path.absolute().as_uri()}?mode=ro"
+    connection = sqlite3.connect(
+        address, uri=True, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
+    )
+    try:
+        _pending(connection, path, migrations)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _pending(connection: sqlite3.Connection, path: Path, migrations: Migrations) -> list[int]:
+    """Return the numbers of the migrations that a file lacks, in order, or raise `NewerData`."""
+    query = "SELECT * FROM pragma_user_version, pragma_application_id"
+    [(version, application)] = connection.execute(query).fetchall()
+    require_known_format(path, version, max(migrations))
+    return sorted(number for number in migrations if number > version or application != _APPLICATION_ID)
+
+
+def _migrate(connection: sqlite3.Connection, path: Path, migrations: Migrations) -> None:
+    with transaction(connection):
+        # Another process may have migrated the file while this one waited for the lock.
+        for number in _pending(connection, path, migrations):
+            migration = migrations[number]
+            if isinstance(migration, str):
+                run_script(connection, migration)
+            else:
+                migration(connection)
+        connection.execute(f"PRAGMA application_id = {_APPLICATION_ID}")
+        connection.execute(f"PRAGMA user_version = {max(migrations)}")
+
+
+def add_missing_columns(connection: sqlite3.Connection, table: str, *definitions: str) -> None:
+    """Add the columns that a table lacks, in a store's first migration. A definition starts with a name."""
+    present = {name for (name,) in connection.execute("SELECT name FROM pragma_table_info(?)", (table,))}
+    for definition in definitions:
+        if definition.split()[0] not in present:
+            connection.execute(f"ALTER TABLE {table} ADD COLUMN {definition}")
 
 
 def is_on_network(path: Path) -> bool:
@@ -222,3 +290,5 @@ def run_script(connection: sqlite3.Connection, script: str) -> None:
         if sqlite3.complete_statement(statement):
             connection.execute(statement)
             statement = ""
+    if statement.strip():
+        connection.execute(statement)  # The last statement needs no semicolon.

@@ -21,6 +21,22 @@ class StorageFault(Error):
     """A node's file is unusable. The message names the file and the remedy, so a traceback adds nothing."""
 
 
+class NewerData(StorageFault):
+    """A newer release has written a file in a format that this one does not know. The file is unchanged.
+
+    It is no `sqlite3.Error` and no `OSError`, so code that replaces a damaged file never catches it.
+    """
+
+
+def require_known_format(path: Path | str, found: int, latest: int) -> None:
+    """Raise `NewerData` if a file's format has a higher number than the latest that this release knows."""
+    if found > latest:
+        raise NewerData(
+            f"a newer release of Noria wrote {path} (it has version {found}, and this release reads up to "
+            f"{latest}): keep the file, and update Noria"
+        )
+
+
 def is_disk_full(error: BaseException) -> bool:
     """Return whether a write failed for lack of space or quota."""
     if isinstance(error, OSError):

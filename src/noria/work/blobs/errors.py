@@ -63,7 +63,7 @@ class StoreForked(BlobStoreError):
 
 
 class IndexDamaged(BlobStoreError):
-    """The index is corrupt or has an unsupported version."""
+    """The index is corrupt."""
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from noria.primitives.disk.databases import create_private, is_busy, open_database, run_script, transaction
+from noria.primitives.disk.databases import Migrations, create_private, is_busy, open_database, transaction
 from noria.primitives.disk.storage_faults import is_damaged, is_disk_full
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import DiskFull, IndexDamaged, StoreBusy, StoreForked, StoreUnavailable
@@ -24,8 +24,6 @@ from noria.work.units.ids import BlobId
 
 NO_EXPIRY: Final = 2**63 - 1
 """The expiry of a pin without a lease, in Unix nanoseconds."""
-_APPLICATION_ID: Final = 0x4E4F5242
-_SCHEMA_VERSION: Final = 1
 _SCHEMA: Final = """
 CREATE TABLE blobs (id BLOB PRIMARY KEY, bytes INTEGER NOT NULL, used INTEGER NOT NULL) WITHOUT ROWID;
 CREATE INDEX blobs_by_use ON blobs (used);
@@ -39,6 +37,8 @@ CREATE TRIGGER blob_added AFTER INSERT ON blobs
 CREATE TRIGGER blob_removed AFTER DELETE ON blobs
     BEGIN UPDATE total SET bytes = bytes - old.bytes, count = count - 1; END;
 """
+MIGRATIONS: Final[Migrations] = {1: _SCHEMA}
+"""Every release has numbered this file, so the first migration only meets new ones."""
 
 
 class IndexTransaction:
@@ -163,7 +163,7 @@ class BlobIndex:
 
     Raises
     ------
-    BlobStoreError
+    BlobStoreError, NewerData
         If the database cannot be opened.
     """
 
@@ -176,10 +176,7 @@ class BlobIndex:
         create_private(path, follow_symlinks=False)
         with self._named_errors():
             self._connection = open_database(
-                path,
-                synchronous="FULL" if durable else "OFF",
-                busy_seconds=lock_seconds,
-                prepare=self._prepare,
+                path, MIGRATIONS, synchronous="FULL" if durable else "OFF", busy_seconds=lock_seconds
             )
 
     def close(self) -> None:
@@ -206,18 +203,6 @@ class BlobIndex:
                 self._connection.execute(f"PRAGMA synchronous = {'FULL' if sync else 'NORMAL'}")
             with transaction(self._connection) as connection:
                 yield IndexTransaction(connection)
-
-    def _prepare(self, connection: sqlite3.Connection) -> None:
-        with transaction(connection):
-            version = connection.execute("PRAGMA user_version").fetchone()[0]
-            if version == 0:
-                run_script(connection, _SCHEMA)
-                connection.execute(f"PRAGMA application_id = {_APPLICATION_ID}")
-                connection.execute(f"PRAGMA user_version = {_SCHEMA_VERSION}")
-            elif version != _SCHEMA_VERSION:
-                raise IndexDamaged(
-                    f"{self._path} has version {version}, not {_SCHEMA_VERSION}: use another folder"
-                )
 
     @contextmanager
     def _named_errors(self) -> Iterator[None]:

@@ -41,7 +41,7 @@ async def test_a_journal_without_days_counts_each_job_once_for_its_first_day(tmp
     path = tmp_path / "journal"
     await make_miner_journal(path)
     with closing(sqlite3.connect(path)) as released, released:
-        released.execute("DROP TABLE day")
+        released.executescript("DROP TABLE day; PRAGMA user_version = 1")
         released.execute("UPDATE place SET paid = paid, opened = ?", (int(time.time()) - 5 * 86_400,))
     for _ in range(2):
         journal = await open_journal(path, CHAIN, MINERS[0])

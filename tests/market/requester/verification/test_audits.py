@@ -3,7 +3,6 @@
 import asyncio
 import random
 import re
-import sqlite3
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -256,15 +255,6 @@ async def test_both_sides_of_an_undecided_difference_are_kept(journal):
         ("undecided", None)
     ] * 2
     assert {found[0].receipt.k, found[1].receipt.k} == {0, 1}
-
-
-def test_a_journal_without_the_evidence_table_keeps_its_jobs_and_version(journal):
-    journal.create(bytes(32), bytes(20), bytes(32), title="old", node="", budget=1)
-    with closing(sqlite3.connect(journal.path)) as database:
-        database.execute("drop table evidence")
-        with closing(JobJournal(journal.path)) as reopened:
-            assert ([job.title for job in reopened.jobs()], reopened.evidence(1)) == (["old"], [])
-        assert database.execute("pragma user_version").fetchone() == (2,)
 
 
 def test_the_documented_losses_follow_from_the_audit_probability():

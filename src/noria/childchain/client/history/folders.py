@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from noria.childchain.client.names import KnownChild, child_folder
+from noria.childchain.replica.schema import MIGRATIONS
 from noria.childchain.replica.store import store_errors
+from noria.primitives.disk.databases import open_database, open_to_read
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.voice import Once
 
@@ -82,7 +84,10 @@ def copy_replica(source: Path, target: Path) -> bool:
     try:
         before = _root_pages(source)
         target.mkdir()
-        with closing(_open_database(source)) as database, closing(sqlite3.connect(target / DATABASE)) as copy:
+        with (
+            closing(open_to_read(source / DATABASE, MIGRATIONS)) as database,
+            closing(sqlite3.connect(target / DATABASE)) as copy,
+        ):
             database.backup(copy)
         # Reading the lock file of LMDB would end a lock that this process holds on it.
         shutil.copytree(source / STORE, target / STORE, ignore=shutil.ignore_patterns("lock.mdb"))
@@ -107,15 +112,9 @@ def _last_change(folder: Path) -> int:
     return latest
 
 
-def _open_database(folder: Path) -> sqlite3.Connection:
-    return sqlite3.connect(f"{(folder / DATABASE).absolute().as_uri()}?mode=rw", uri=True)
-
-
 def _read_number(folder: Path, query: str) -> int:
     with store_errors(folder / DATABASE):
         if not (folder / DATABASE).exists():
             return 0
-        with closing(_open_database(folder)) as database:
-            if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'checks'").fetchone():
-                return 0
+        with closing(open_database(folder / DATABASE, MIGRATIONS, synchronous="NORMAL")) as database:
             return int(database.execute(query).fetchone()[0] or 0)

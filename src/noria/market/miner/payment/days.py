@@ -1,8 +1,8 @@
 """A miner's earnings by local calendar day, in a table of its journal.
 
 A trigger adds every change of an assignment to today's row, in the same transaction. The trigger belongs to
-the connection and not to the file, so earlier releases can still use the journal. Sums are stored as text,
-because wei exceed SQLite's integers.
+the connection and not to the file, because it calls Python. Sums are stored as text, because wei exceed
+SQLite's integers.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class DaySums(NamedTuple):
         The cost of the market's transactions.
     blocks, reward
         The number of final blocks, and their rewards and tips.
+    hosting
+        What hosting has paid, after the protocol fee.
     """
 
     earned: int = 0
@@ -51,20 +53,28 @@ class DaySums(NamedTuple):
     units: int = 0
     blocks: int = 0
     reward: int = 0
+    hosting: int = 0
 
 
-def prepare(connection: sqlite3.Connection) -> None:
-    """Start counting. The assignments of an earlier release count for the days on which they began."""
+def start_counting(connection: sqlite3.Connection) -> None:
+    """Count this connection's changes from now on, and let it run the statements of this module."""
     connection.create_function("add_sums", 2, lambda one, other: _sum(_decode(one), _decode(other)))
     connection.create_function("add_change", -1, _add_change)
-    if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'day'").fetchall():
-        connection.execute("CREATE TABLE day (date TEXT PRIMARY KEY, sums TEXT NOT NULL) WITHOUT ROWID")
-        for opened, *row in connection.execute(f"SELECT opened, {', '.join(_COLUMNS)} FROM place").fetchall():
-            connection.execute(_ADD, (opened, _sum(_of_assignment(*row))))
     connection.execute(_TRIGGER)
-    # Earlier releases cannot read a longer row of `day`.
-    connection.execute("CREATE TABLE IF NOT EXISTS hosting_day (date TEXT PRIMARY KEY, wei TEXT NOT NULL)")
-    connection.create_function("add_wei", 2, lambda one, other: str(int(one) + int(other)))
+
+
+def count_assignments(connection: sqlite3.Connection) -> None:
+    """Count the assignments of a journal without days, each for the day on which it began."""
+    query = f"SELECT date(opened, 'unixepoch', 'localtime'), {', '.join(_COLUMNS)} FROM place"
+    for day, *row in connection.execute(query).fetchall():
+        add(connection, day, _of_assignment(*row))
+
+
+def add(connection: sqlite3.Connection, day: str, more: DaySums) -> None:
+    """Add to the sums of a day, which is given in ISO format."""
+    rows = connection.execute("SELECT sums FROM day WHERE date = ?", (day,))
+    sums = _sum(more, *(_decode(text) for (text,) in rows))
+    connection.execute("INSERT OR REPLACE INTO day VALUES (?, ?)", (day, sums))
 
 
 def add_block(seconds: int, reward: int) -> Statement:
@@ -74,16 +84,12 @@ def add_block(seconds: int, reward: int) -> Statement:
 
 def add_hosting(seconds: int, wei: int) -> Statement:
     """Count a host's income for the day of its block's timestamp."""
-    return (
-        "INSERT INTO hosting_day VALUES (date(?, 'unixepoch', 'localtime'), ?)"
-        " ON CONFLICT (date) DO UPDATE SET wei = add_wei(wei, excluded.wei)"
-    ), (seconds, str(wei))
+    return _ADD, (seconds, _sum(DaySums(hosting=wei)))
 
 
-def read_hosting(connection: sqlite3.Connection) -> dict[date, int]:
-    """Return the wei that hosting paid on each day, after the protocol fee."""
-    rows = connection.execute("SELECT date, wei FROM hosting_day").fetchall()
-    return {date.fromisoformat(day): int(wei) for day, wei in rows}
+def read_hosting(connection: sqlite3.Connection) -> int:
+    """Return the wei that hosting has ever paid, after the protocol fee."""
+    return sum(_decode(text).hosting for (text,) in connection.execute("SELECT sums FROM day"))
 
 
 def set_counted_height(height: int) -> Statement:

@@ -32,12 +32,12 @@ from noria.market.miner.storage.journal_records import (
     Statement,
     assignment_of,
 )
-from noria.primitives.disk.databases import open_database, run_script, transaction
+from noria.market.miner.storage.journal_schema import MIGRATIONS
+from noria.primitives.disk.databases import open_database, transaction
 from noria.primitives.disk.files import PRIVATE
 from noria.primitives.disk.storage_faults import StorageFault, database_files, is_damaged, may_pass, remedy
 from noria.primitives.types import Hash32
 
-SCHEMA: Final = 1
 WAITING_MAX: Final = 100_000
 """Most queued statements. Keeps a slow disk from exhausting memory."""
 ASSIGNMENTS_MAX: Final = 10_000
@@ -52,45 +52,13 @@ T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
 
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS place (
-    id INTEGER PRIMARY KEY, job INTEGER NOT NULL, k INTEGER NOT NULL, mark BLOB NOT NULL,
-    program BLOB NOT NULL, price TEXT NOT NULL, royalty TEXT NOT NULL, credits INTEGER NOT NULL,
-    state TEXT NOT NULL DEFAULT 'open',
-    allow_total TEXT NOT NULL DEFAULT '0', allow_signature BLOB NOT NULL DEFAULT x'',
-    spent BLOB NOT NULL DEFAULT x'90', next_index INTEGER NOT NULL DEFAULT 0,
-    earned TEXT NOT NULL DEFAULT '0', fuel INTEGER NOT NULL DEFAULT 0, weight INTEGER NOT NULL DEFAULT 0,
-    paid TEXT NOT NULL DEFAULT '0', credited INTEGER NOT NULL DEFAULT 0, gas TEXT NOT NULL DEFAULT '0',
-    opened INTEGER NOT NULL, seen INTEGER NOT NULL DEFAULT 0, UNIQUE (job, k, mark)
-);
-CREATE TABLE IF NOT EXISTS receipt (
-    place INTEGER NOT NULL, idx INTEGER NOT NULL, number INTEGER NOT NULL, digest BLOB NOT NULL,
-    unit BLOB NOT NULL, input BLOB NOT NULL, parts BLOB NOT NULL, fuel_limit INTEGER NOT NULL,
-    status INTEGER NOT NULL, fuel INTEGER NOT NULL, weight INTEGER NOT NULL, output_id BLOB NOT NULL,
-    nonce BLOB NOT NULL, output BLOB, output_bytes INTEGER NOT NULL, log BLOB NOT NULL,
-    milliseconds INTEGER NOT NULL, signature BLOB NOT NULL, taken INTEGER NOT NULL DEFAULT 0,
-    PRIMARY KEY (place, idx)
-) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS batch (
-    root BLOB PRIMARY KEY, place INTEGER NOT NULL, first_index INTEGER NOT NULL, count INTEGER NOT NULL,
-    fuel INTEGER NOT NULL, weight INTEGER NOT NULL, approval BLOB NOT NULL DEFAULT x'',
-    fixed INTEGER NOT NULL DEFAULT 0
-) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS batch_of_place ON batch (place, first_index);
-CREATE TABLE IF NOT EXISTS grants (account BLOB PRIMARY KEY, terms BLOB NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS kept (
-    requester BLOB NOT NULL, unit BLOB NOT NULL, result BLOB NOT NULL, PRIMARY KEY (requester, unit)
-) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS about (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
-"""
-
 
 class MinerJournalError(StorageFault):
     """The journal cannot be opened, read or written."""
 
 
 class JournalForeign(MinerJournalError):
-    """The file belongs to another miner or chain, or has an unknown schema version."""
+    """The file belongs to another miner or chain."""
 
 
 class MinerJournal:
@@ -131,7 +99,9 @@ class MinerJournal:
         Raises
         ------
         JournalForeign
-            If it belongs to another miner, chain or schema version.
+            If it belongs to another miner or chain.
+        NewerData
+            If a newer release has written it.
         MinerJournalError
             If SQLite cannot use it.
         """
@@ -160,35 +130,25 @@ class MinerJournal:
 
     def _open_to_write(self, owner: bytes) -> None:
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        connection = self._write_to = open_database(self._path, synchronous="FULL")
+        connection = self._write_to = open_database(self._path, MIGRATIONS, synchronous="FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 2000")
         connection.execute("PRAGMA secure_delete = ON")
         with transaction(connection):
-            (version,) = connection.execute("PRAGMA user_version").fetchone()
-            if version not in (0, SCHEMA):
-                raise JournalForeign(
-                    f"{self._path} has schema version {version}, not {SCHEMA}: use this node's own folder"
-                )
-            run_script(connection, _TABLES)
-            connection.execute(f"PRAGMA user_version = {SCHEMA}")
             connection.execute("INSERT OR IGNORE INTO about VALUES ('owner', ?)", (owner,))
             (found,) = connection.execute("SELECT value FROM about WHERE name = 'owner'").fetchone()
             if found != owner:
                 raise JournalForeign(
                     f"{self._path} is the journal of another miner or chain: use another folder"
                 )
-            _add_enclave_column(connection)
-            days.prepare(connection)
-            order_records.disarm(connection)
+            days.start_counting(connection)
             _prune_assignments(connection)
-            order_records.prepare(connection)
         # Orders hold secrets. SQLite gives later logs the mode of the database.
         for suffix in ("", "-wal", "-shm"):
             with suppress(OSError):
                 Path(f"{self._path}{suffix}").chmod(PRIVATE)
 
     def _open_to_read(self) -> None:
-        self._read_from = open_database(self._path, synchronous="FULL")
+        self._read_from = open_database(self._path, MIGRATIONS, synchronous="FULL")
         self._read_from.execute("PRAGMA query_only = TRUE")
 
     # ------------------------------------------------------------ writing
@@ -392,8 +352,8 @@ class MinerJournal:
         """Return the sums of the last `count` days and the unpaid amount; see `days.read`."""
         return await self._read(lambda connection: days.read(connection, count, fee_basis_points))
 
-    async def hosting_income(self) -> dict[date, int]:
-        """Return the wei that hosting paid on each day, after the protocol fee."""
+    async def hosting_income(self) -> int:
+        """Return the wei that hosting has ever paid, after the protocol fee."""
         return await self._read(days.read_hosting)
 
     async def counted_height(self) -> int | None:
@@ -411,12 +371,6 @@ async def open_journal(path: Path, genesis_root: Hash32, miner: bytes) -> MinerJ
 def _batch_of(*row: Any) -> BatchRecord:
     root, first, count, fuel, weight, approval, fixed = row
     return BatchRecord(root, first, count, fuel, weight, approval, bool(fixed))
-
-
-def _add_enclave_column(connection: sqlite3.Connection) -> None:
-    """Make room for enclave signatures. The schema version stays: earlier releases ignore the column."""
-    if not connection.execute("SELECT 1 FROM pragma_table_info('receipt') WHERE name = 'enclave'").fetchall():
-        connection.execute("ALTER TABLE receipt ADD COLUMN enclave BLOB")
 
 
 def _totals(connection: sqlite3.Connection) -> dict[str, int]:

@@ -1,27 +1,11 @@
-"""The journal's tables for the orders of detached jobs, and the SQL statements that write them."""
+"""The SQL statements that store the orders of detached jobs in the miner's journal."""
 
 from __future__ import annotations
 
 import sqlite3
 from dataclasses import dataclass
-from typing import Final
 
 from noria.market.miner.storage.journal_records import Statement
-from noria.primitives.disk.databases import run_script
-
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS detached (place INTEGER PRIMARY KEY, requester BLOB NOT NULL);
-CREATE TABLE IF NOT EXISTS stored_order (
-    id INTEGER PRIMARY KEY, place INTEGER NOT NULL, number INTEGER NOT NULL,
-    starts INTEGER NOT NULL DEFAULT 0, crashes INTEGER NOT NULL DEFAULT 0,
-    input BLOB NOT NULL, unit BLOB NOT NULL, UNIQUE (place, number)
-);
-CREATE TABLE IF NOT EXISTS stored_manifest (
-    place INTEGER NOT NULL, folder BLOB NOT NULL, manifest BLOB NOT NULL, UNIQUE (place, folder)
-);
-CREATE TRIGGER orders_outdated AFTER INSERT ON about WHEN new.name = 'forgotten'
-    BEGIN DELETE FROM stored_order; DELETE FROM stored_manifest; DELETE FROM detached; END;
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,20 +25,6 @@ class OrderRecord:
     input: bytes
     starts: int
     crashes: int
-
-
-def disarm(connection: sqlite3.Connection) -> None:
-    """Keep the stored orders while this release opens the journal. See `prepare`."""
-    connection.execute("DROP TRIGGER IF EXISTS orders_outdated")
-
-
-def prepare(connection: sqlite3.Connection) -> None:
-    """Create the tables, as the last step of opening. The schema version stays.
-
-    Release 0.7.0 ignores the tables, so after a downgrade they would miss cancellations and failures. It
-    writes the row ``forgotten`` whenever it opens the journal, and the trigger then deletes all orders.
-    """
-    run_script(connection, _TABLES)
 
 
 def read(connection: sqlite3.Connection, assignment_id: int) -> tuple[list[OrderRecord], dict[bytes, bytes]]:

@@ -27,15 +27,12 @@ class EarlierWork(msgspec.Struct, frozen=True):
         The last of them, encoded and in order. The miner's next batch may begin with these.
     last_unit
         The highest unit number.
-    uploaded_bytes
-        Unused. Release 0.7.0 reads the same journal, and needs the field.
     """
 
     wei: int
     count: int
     last_receipts: tuple[bytes, ...]
     last_unit: int
-    uploaded_bytes: int = 0
 
 
 class ParkedChannel(msgspec.Struct, frozen=True):

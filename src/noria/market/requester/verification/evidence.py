@@ -54,28 +54,9 @@ class Evidence:
     has_folder: bool = False
 
 
-EVIDENCE_SCHEMA: Final = """
-create table if not exists evidence (
-    job integer not null references jobs (id),
-    k integer not null,
-    receipt blob not null,
-    signature blob not null,
-    program blob not null,
-    fuel_limit integer not null,
-    input_bytes integer not null,
-    input blob,
-    status integer not null,
-    output blob not null,
-    fuel integer not null,
-    basis text not null,
-    milliseconds integer not null,
-    public integer not null,
-    unique (job, receipt)
-);
-"""
 _PUBLIC: Final = 1
 _FOLDER: Final = 2
-"""The bits of the column ``public``. A further column would stop earlier releases from adding rows."""
+"""The bits of the column ``public``."""
 _BEST_FIRST: Final = f"order by input is null, basis = '{UNDECIDED}', fuel_limit, rowid"
 INSERT_EVIDENCE: Final = f"insert or replace into evidence values ({', '.join('?' * 14)})"
 SELECT_EVIDENCE: Final = f"select * from evidence where job = ? {_BEST_FIRST}"

@@ -6,10 +6,16 @@ import sqlite3
 import threading
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
 import structlog
 
-from noria.primitives.disk.databases import open_database
+from noria.primitives.disk.databases import Migrations, open_database
+from noria.primitives.disk.storage_faults import NewerData
+
+MIGRATIONS: Final[Migrations] = {
+    1: "CREATE TABLE IF NOT EXISTS parts (key BLOB PRIMARY KEY, value BLOB NOT NULL)"
+}
 
 _log = structlog.get_logger(__name__)
 
@@ -33,10 +39,11 @@ class StateCache:
             return
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            self._database = open_database(path, synchronous="NORMAL")
+            self._database = open_database(path, MIGRATIONS, synchronous="NORMAL")
         except (OSError, sqlite3.Error) as error:
             self._give_up(error)
-        self._execute("CREATE TABLE IF NOT EXISTS parts (key BLOB PRIMARY KEY, value BLOB NOT NULL)")
+        except NewerData as error:
+            _log.warning("fork_cache_unusable", error=str(error))
 
     def get(self, key: bytes, fetch: Callable[[], bytes]) -> bytes:
         """Return the stored value, or fetch and store it."""
