@@ -32,7 +32,6 @@ from noria.functions.capture.versions import VersionPair
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
-from noria.primitives.types import FUEL_MAX
 from noria.primitives.voice import Once
 from noria.work.errors import ArchiveTooLarge
 from noria.work.folders import compiled_folder
@@ -47,8 +46,6 @@ if TYPE_CHECKING:
 IN_FLIGHT_BYTES: Final = 256 << 20
 """Limit on the total input size of queued and running calls."""
 IN_FLIGHT_PER_WORKER: Final = 8
-FORMER_FUEL: Final = 10**12
-"""The default fuel limit in the results files of release 0.2.0."""
 
 
 @dataclass(slots=True)
@@ -416,7 +413,7 @@ class LineMap:
                 "numbers from it: remove the seed and pass --seed, or seed it from the function's arguments"
             )
         unit = self.runner.unit_id(archive).hex()
-        earlier = self.results.lookup(line, unit, self._former(line, call))
+        earlier = self.results.lookup(line, unit, self._former(line, call, unit))
         key = f"{line} {unit}"
         if earlier is not None and self._lacks_files(line, key):
             self._warn("lines run again if their files are missing in --output-dir or --writes")
@@ -433,23 +430,22 @@ class LineMap:
         assert isinstance(self.results, FileResults)
         return self.runner.folder.lacks(self.results.files_of(line), key)
 
-    def _former(self, line: int, call: bytes) -> str | None:
-        """Return the id of a line's record if an earlier release wrote it for this call.
+    def _former(self, line: int, call: bytes, unit: str) -> str | None:
+        """Return the id of a line's record if an earlier release wrote it for this call."""
+        found = self.results.unit_of(line) if isinstance(self.results, FileResults) else None
+        if found is None or found == unit:
+            return None
+        from noria.client.resume.old_keys import former_unit_ids
 
-        Releases up to 0.5.0 sent the helpers as source, and 0.2.0 sent no key of a random stream.
-        """
-        if not isinstance(self.results, FileResults) or (found := self.results.unit_of(line)) is None:
-            return None
-        source = line_archive(self.called, call, self.runner.streams, line, as_source=True)
-        if found == self.runner.unit_id(source).hex():
+        runner = self.runner
+        source = line_archive(self.called, call, runner.streams, line, as_source=True)
+        is_seeded = runner.streams.is_seeded and bool(self.called.keys)
+        keyed, unkeyed = former_unit_ids(runner.unit_id, call, source, runner.fuel, is_seeded=is_seeded)
+        if found == keyed:
             return found
-        fuel = self.runner.fuel
-        limits = (fuel, FORMER_FUEL) if fuel == FUEL_MAX else (fuel,)
-        if self.runner.streams.is_seeded and self.called.keys:
+        if found not in unkeyed:
             return None
-        if all(found != self.runner.unit_id(call, limit).hex() for limit in limits):
-            return None
-        if self.called.keys and not self.runner.streams.is_secret and self._former_units.number(call):
+        if self.called.keys and not runner.streams.is_secret and self._former_units.number(call):
             self._warn(
                 "an earlier release gave equal lines of this file the same random numbers: delete the file "
                 "to draw independent ones"

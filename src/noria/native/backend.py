@@ -150,7 +150,7 @@ class NativeBackend:
         from noria.native.resume.tier import open_tier
 
         assert self.calls.run is not None
-        return open_tier(self.native, self.calls.run.folder)
+        return open_tier(self.native, self.calls.run)
 
     def lend_to(self, library: str) -> None:
         """Raise `InvalidOption` if a library must not group these calls."""

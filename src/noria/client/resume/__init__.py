@@ -21,7 +21,8 @@ such a unit running.
 `dispatcher.py` and `maps.py` then give each call its key (`function.py`), and look it up. `reuse.py` accepts
 a stored result if it was verified well enough (`checks.py`), can be decoded with this run's classes
 (`reader.py`, `symbols.py`), and still has its files (`outputs.py`). Any other call goes to the executor's
-backend with a `ResultRecord` (`record.py`), which saves its result.
+backend with a `ResultRecord` (`record.py`), which saves its result. `old_keys.py` finds the calls that
+earlier releases have stored under other keys.
 
 Invariants:
 

@@ -15,6 +15,7 @@ from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.maps.mapping import Group
 from noria.client.resume.function import ResumedFunction
 from noria.client.resume.maps import ResumedMap
+from noria.client.resume.old_keys import numbered_digest
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.run import ResumeSession
 from noria.client.resume.tables import KeyedCall
@@ -93,7 +94,7 @@ class ResumingDispatcher(CallDispatcher[F]):
             waiting.discard(call.key)
             call.key = blake3(call.key + digest)
             if call.numbered_key:
-                former = function.numbered_digest(arrived, files.inputs, files.renaming)
+                former = numbered_digest(function.identity, arrived, files.inputs, files.renaming)
                 call.numbered_key = blake3(call.numbered_key + former)
             call.fingerprint |= fingerprint
             record.values = [*record.values, *_values(arrived)]

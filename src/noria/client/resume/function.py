@@ -12,13 +12,11 @@ from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.graph.dependant import DependantFuture
 from noria.client.resume.future import ReusedFuture
-from noria.client.resume.identity.fingerprint import NORIA, Fingerprint, FunctionIdentity
-from noria.client.resume.identity.released import BootstrapIdentity
-from noria.client.resume.numbered_paths import numbered_arguments, numbered_folder
+from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.reader import StoredResultDecoder
 from noria.client.resume.reuse import ReusedResult
 from noria.client.resume.run import ResumeSession
-from noria.client.resume.tables import KeyedCall, ResumeTables
+from noria.client.resume.tables import KeyedCall
 from noria.client.resume.tier import ResumeTier
 from noria.functions.captured import Arguments
 from noria.primitives.hashes import blake3
@@ -40,7 +38,7 @@ class ResumedFunction:
     def __init__(self, run: ResumeSession, tier: ResumeTier, fn: object) -> None:
         run.check_open()
         self.run = run
-        self.identity = _identity_in(run.tables, tier, fn)
+        self.identity = run.old_keys.identity(tier, fn)
         self.name = self.identity.name
         self.reader = StoredResultDecoder(tier, self.name, fn)
         bound, self._fingerprint = self.identity.call((), {})
@@ -57,21 +55,8 @@ class ResumedFunction:
             folder = inputs.id
         key = self.run.next_key(self._digest, blake3(self._digest + digest + folder), fingerprint)
         call = KeyedCall(self._digest, digest, key, fingerprint, folder, renaming, inputs=inputs)
-        if renaming.names and self.run.tables.has_numbered_paths:
-            former = self.numbered_digest(arguments, files, renaming) + numbered_folder(files, renaming)
-            call.numbered_key = self.run.next_numbered_key(blake3(self._digest + former))
-            # The old names mixed up only paths that existed. A call without such a path has a correct result
-            # under its old key, and keeps that key.
-            if renaming.names.keys().isdisjoint(renaming.existing) and self.run.tables.rows(
-                call.numbered_key
-            ):
-                call.key = call.numbered_key
-                call.numbered_key = b""
+        self.run.old_keys.add_numbered_key(call, self.identity, arguments, files)
         return call
-
-    def numbered_digest(self, arguments: Arguments, files: FolderSource | None, renaming: Renaming) -> bytes:
-        """Return the digest that arguments had with `numbered_paths`."""
-        return self.identity.call(*numbered_arguments(arguments, files, renaming))[0]
 
     def unkeyed(self) -> KeyedCall:
         """Return a placeholder for a call that cannot be sent, and whose unit will report the error."""
@@ -107,19 +92,3 @@ class ResumedFunction:
             )
             for category, text in review(reused.paths, report).items():
                 warn(text, category, may_raise=False)
-
-
-def _identity_in(tables: ResumeTables, tier: ResumeTier, fn: object) -> FunctionIdentity:
-    """Return the identity under which release 0.4.0 has stored a function, or else its present one."""
-    present = tier.identity(fn)
-    released = tier.old_identity(fn, present) or present
-    for digest in tables.bootstraps:
-        identity = BootstrapIdentity(released, digest)
-        if tables.has_version(identity.call((), {})[1]):
-            return identity
-    # Calls that may read their worker's id run again, but only their old form shows that they are unchanged.
-    if released is not present and not tables.has_version(present.call((), {})[1]):
-        for former in tables.with_equal_ids(released.call((), {})[1]):
-            if tables.has_version(former):
-                return BootstrapIdentity(released, former.parts[NORIA])
-    return present

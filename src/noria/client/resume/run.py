@@ -10,7 +10,6 @@ import os
 import sys
 import threading
 import weakref
-from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
@@ -23,6 +22,7 @@ from noria.client.resume.edits import EditHistory
 from noria.client.resume.errors import RunChanged
 from noria.client.resume.folder import open_folder
 from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.old_keys import EQUAL_IDS, EQUAL_IDS_NOTICE, NUMBERED_NOTICE, NUMBERED_PATHS, OldKeys
 from noria.client.resume.option import Changed
 from noria.client.resume.outputs import OutputTracker, warn_of_stale
 from noria.client.resume.program import current_script_run
@@ -45,16 +45,6 @@ NO_KEEP: Final = '. "keep" could mix them up, because only code or variables tel
 NEW_NAME_NOTICE: Final = (
     "all calls of {name} will run, because the saved results belong to other functions or bound arguments: "
     "if you have only renamed it, restore its name to reuse them"
-)
-NUMBERED_PATHS: Final = "paths that an older release could mix up"
-NUMBERED_NOTICE: Final = (
-    "calls with absolute or outside paths run again, and so do those that use their results: the release "
-    "that saved them gave different files one name, so their results may be wrong"
-)
-EQUAL_IDS: Final = "process ids that an older release repeated"
-EQUAL_IDS_NOTICE: Final = (
-    "calls whose code may read its process id run again: the release that saved them gave all workers one "
-    'id, so their random numbers may repeat. If no seed comes from that id, pass changed="keep"'
 )
 
 
@@ -107,6 +97,7 @@ class ResumeSession:
         # Calls may still end while the interpreter exits.
         self._unlock.atexit = False
         self.tables = ResumeTables(self.folder)
+        self.old_keys = OldKeys(self.folder, self.tables)
         self.checks = ReuseChecks(self.folder, policy)
         self.report = ReuseReport(os.fspath(resume))
         weakref.finalize(self, self.report.say)
@@ -120,7 +111,7 @@ class ResumeSession:
             self.outputs.watch(self.folder.id)
         self.repeats = RepeatDetector(self.folder.id, is_seeded=streams.is_seeded)
         self.edits = (
-            EditHistory(self.folder, self.tables, files.writer, self.report, self.script.id)
+            EditHistory(self.folder, self.tables, self.old_keys, files.writer, self.report, self.script.id)
             if files.writer
             else None
         )
@@ -142,7 +133,6 @@ class ResumeSession:
         self._lock = threading.Lock()
         self._counts: dict[bytes, tuple[int, bytes]] = {}
         """By a call's digest: how often it came, and its first fingerprint."""
-        self._numbered_counts: Counter[bytes] = Counter()
         self._functions: set[bytes] = set()
         self._stored_functions = self.tables.paid_functions()
         self._unused_functions = self._stored_functions - self.script.functions
@@ -164,8 +154,10 @@ class ResumeSession:
             raise RunChanged(self._refusals[function])
         # The name of a lambda does not say whether it is the same function.
         is_checked = self.changed is None and function not in self._functions and "<lambda>" not in name
-        if is_checked and (former := self.tables.replaced_version(function, fingerprint)):
-            raise RunChanged(self._change(name, function, fingerprint, former))
+        if is_checked:
+            forms = [fingerprint, *self.old_keys.with_equal_ids(fingerprint)]
+            if former := self.tables.replaced_version(function, forms):
+                raise RunChanged(self._change(name, function, fingerprint, former))
         self._functions.add(function)
         self.tables.add_version(function, fingerprint)
         self._note_new_name(name, function)
@@ -189,12 +181,6 @@ class ResumeSession:
             self.tables.add_variants(function)
         return call_key(call, count + 1)
 
-    def next_numbered_key(self, call: bytes) -> bytes:
-        """Act like `next_key` for the digest that a call had with `numbered_paths`."""
-        with self._lock:
-            self._numbered_counts[call] += 1
-            return call_key(call, self._numbered_counts[call])
-
     def stream(self, call: KeyedCall) -> bytes:
         """Return the key of a call's random stream. It must not depend on which other calls run."""
         return blake3(self._salt + call.key)[:KEY_BYTES]
@@ -217,7 +203,7 @@ class ResumeSession:
         call.earlier = next(filter(self._is_progress, rows), None)
         if call.earlier is None or (self.changed == "keep" and not self.tables.has_variants(call.function)):
             return
-        unchanged = {former.digest for former in self.tables.with_equal_ids(call.fingerprint)}
+        unchanged = {former.digest for former in self.old_keys.with_equal_ids(call.fingerprint)}
         if any(row.fingerprint in unchanged for row in rows):
             self._replace_equal_ids(call)
             return

@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache, partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
@@ -16,7 +16,7 @@ from noria.client.files.renaming import UNCHANGED, Renaming
 from noria.client.resume.checks import VerificationRecord
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import ResumeFolder
-from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, WORKER_IDS, Fingerprint
+from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.stored import StoredResult, pack, unpack
 from noria.client.resume.symbols import SymbolTable
 from noria.market.requester.lifecycle.warnings import MachineTrouble
@@ -68,7 +68,7 @@ class KeyedCall:
     renaming
         Its paths that have other names in the call.
     numbered_key
-        The key that it had with `numbered_paths`; empty if that is no other, or the folder has no such keys.
+        The key that it had up to release 0.4.0 (see `old_keys.py`); empty if the folder has no such key.
     inputs
         With ``writes=``: its files, before and after its own earlier edit.
     earlier
@@ -125,13 +125,6 @@ class ResumeTables:
         self.query = folder.database.query
         self.symbols = lru_cache(SYMBOL_TABLES_MAX)(partial(_read_symbols, folder))
         self._abandoned = threading.Event()
-        # Only a folder that an older release has filled lacks these facts although it has calls.
-        has_calls = bool(self.query("select 1 from calls limit 1"))
-        names = b"numbered" if has_calls else b"aliases"
-        self.has_numbered_paths = folder.fact("paths", names) == b"numbered"
-        self.has_unrecorded_edits = (
-            folder.fact("edits", b"unknown" if has_calls else b"recorded") == b"unknown"
-        )
 
     def rows(self, key: bytes) -> list[CallRow]:
         """Return a call's row for each fingerprint, the latest first."""
@@ -148,29 +141,13 @@ class ResumeTables:
         """Return a stored fingerprint. A damaged one has no parts."""
         return Fingerprint(unpack(_shared(self._folder, digest), dict[str, bytes]) or {})
 
-    def replaced_version(self, function: bytes, fingerprint: Fingerprint) -> bytes | None:
-        """Return a function's latest fingerprint if it has paid calls, and the given fingerprint is new."""
+    def replaced_version(self, function: bytes, forms: Sequence[Fingerprint]) -> bytes | None:
+        """Return a function's latest fingerprint if it has paid calls, and all the given ones are new."""
         versions = self.query("select fingerprint from versions where function = ? order by rowid", function)
-        if not versions or (fingerprint.digest,) in versions:
-            return None
-        if any((former.digest,) in versions for former in self.with_equal_ids(fingerprint)):
+        if not versions or any((form.digest,) in versions for form in forms):
             return None
         paid = self.query("select 1 from calls where function = ? and is_paid = 1 limit 1", function)
         return bytes(versions[-1][0]) if paid else None
-
-    @cached_property
-    def bootstraps(self) -> list[bytes]:
-        """The digests of the native bootstraps that release 0.4.0 has stored, the latest first."""
-        rows = self.query("select fingerprint from versions group by fingerprint order by max(rowid) desc")
-        stored = (self.fingerprint(digest).parts for (digest,) in rows)
-        return list(dict.fromkeys(each[NORIA] for each in stored if PYTHON_VERSION in each and NORIA in each))
-
-    def with_equal_ids(self, fingerprint: Fingerprint) -> list[Fingerprint]:
-        """Return the fingerprints that release 0.4.0 gave the same code, if it may read its worker's id."""
-        if WORKER_IDS not in fingerprint.parts:
-            return []
-        parts = {name: digest for name, digest in fingerprint.parts.items() if name != WORKER_IDS}
-        return [Fingerprint(parts | {NORIA: digest}) for digest in self.bootstraps]
 
     def paid_functions(self) -> set[bytes]:
         """Return the functions that have a result or a prepaid call."""

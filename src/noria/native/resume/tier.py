@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.client.files.report import FileReport
-from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
@@ -31,26 +30,21 @@ from noria.work.errors import ArchiveTooLarge
 from noria.work.reports import split_prints
 
 if TYPE_CHECKING:
+    from noria.client.resume.run import ResumeSession
     from noria.native.native_calls import NativeCalls
 
 SECRET_BYTES: Final = 2
 """So short a hash overlooks one change in 65,536, but fits too many guesses to reveal a token."""
 
 
-def open_tier(native: NativeCalls, folder: ResumeFolder) -> NativeTier:
+def open_tier(native: NativeCalls, run: ResumeSession) -> NativeTier:
     """Return the tier for an executor's functions, and let them be copied as the folder's calls were."""
-    # Up to release 0.5.0, a module with a large variable was imported again. A copy has another fingerprint,
-    # so a folder from then keeps that rule.
-    has_calls = bool(folder.database.query("select 1 from calls limit 1"))
-    rule = folder.fact("large variables", b"imported" if has_calls else b"copied")
-    native._builder.origins.copies_large_variables = rule == b"copied"
-    # Up to release 0.6.0, calls did not get PyTorch's modes.
-    rule = folder.fact("autocasting", b"ignored" if has_calls else b"hashed")
-    native._builder.origins.hashes_autocasting = rule == b"hashed"
-    # Up to release 0.7.0, commands got no packages.
-    rule = folder.fact("packages of commands", b"ignored" if has_calls else b"hashed")
-    native._builder.origins.hashes_commands = rule == b"hashed"
-    return NativeTier(native, folder.private, folder.id)
+    rules = run.old_keys.native_rules()
+    origins = native._builder.origins
+    origins.copies_large_variables = rules.copies_large_variables
+    origins.hashes_autocasting = rules.hashes_autocasting
+    origins.hashes_commands = rules.hashes_commands
+    return NativeTier(native, run.folder.private, run.folder.id)
 
 
 class NativeTier:

@@ -12,9 +12,9 @@ import msgspec
 
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.old_keys import EQUAL_IDS, NUMBERED_PATHS
 from noria.client.resume.reader import warn_of_contents
 from noria.client.resume.record import ResultRecord
-from noria.client.resume.run import EQUAL_IDS, NUMBERED_PATHS
 from noria.client.resume.tables import KeyedCall
 from noria.jail.protocol.calls import Call
 from noria.market.requester.units import WorkUnit
@@ -224,7 +224,7 @@ class ResumedUnit:
         self._has_other_files = bool(others)
         numbered = {call.numbered_key for call in calls if call.numbered_key}
         if run.changed != "rerun":
-            reading_ids = {call.key for call in calls if run.tables.with_equal_ids(call.fingerprint)}
+            reading_ids = {call.key for call in calls if run.old_keys.with_equal_ids(call.fingerprint)}
             for keys, cause in ((others, OTHER_FILES), (numbered, NUMBERED_PATHS), (reading_ids, EQUAL_IDS)):
                 if self._prepaid_seeds(keys):
                     self._warn_of_obsolete(cause)
