@@ -29,8 +29,9 @@ NOT_FOR_STATUS = (
     "cloudpickle",
     "noria.client.job.setup",
     "noria.hosting.client",
-    "noria.native",
-    "noria.functions.capture",
+    "noria.jail.machine",
+    "noria.native.executor",
+    "noria.functions",
     "structlog",
 )
 """Jobs, hosted applications and a node's log, which together would double the time of a status."""
@@ -55,8 +56,8 @@ def test_the_main_help_imports_no_command() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("words", ["status --node", "network status --dir"])
-def test_a_status_loads_no_code_that_runs_jobs_or_applications(words: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("words", ["status --node", "network status --dir", "job list --node"])
+def test_a_report_loads_no_code_that_runs_jobs_or_applications(words: str, tmp_path: Path) -> None:
     command = [sys.executable, "-c", STATUS, *words.split(), str(tmp_path)]
     loaded = subprocess.run(command, capture_output=True, text=True, timeout=60).stdout.split()
     assert "noria.account.machines.asking" in loaded

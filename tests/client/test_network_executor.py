@@ -17,13 +17,12 @@ import pytest
 from noria import Executor
 from noria.client.errors import OutOfFuel
 from noria.client.job import thread, unit_queue
-from noria.client.network_executor import UnitsWithoutWeight
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt_file
 from noria.functions.captured import CannotTravel, RemoteTraceback
 from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent, NotFunded
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle.warnings import BudgetRunsOut
+from noria.market.requester.lifecycle.warnings import BudgetRunsOut, UnitsWithoutWeight
 from noria.market.requester.unit_listing import UnitListing
 from noria.primitives.types import NOR
 from noria.work.guest.kinds import UnencodableValue

@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, T
 
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
-from noria.account.wallet import Wallet
 from noria.client.dispatch.interrupts import leave_block
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -41,8 +40,6 @@ from noria.client.random_streams import RandomStreams
 from noria.client.resume.option import Changed, run_of
 from noria.functions.preludes.call_setup import call_setup
 from noria.market.enclaves.rule import EnclaveRule
-from noria.market.requester.errors import NoEnclave
-from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.concurrency.collector import collector_paused
@@ -55,6 +52,7 @@ from noria.work.units.sealing import rounded_fuel
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:
+    from noria.account.wallet import Wallet
     from noria.client.estimates.network import NetworkEstimate
     from noria.client.local_executor import LocalExecutor
     from noria.market.requester.scheduling.seating import Choice
@@ -62,8 +60,6 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-__all__ = ["EnclaveRule", "Executor", "NoEnclave", "UnitsWithoutWeight"]
 
 PUBLIC_ENV: Final = (
     "is part of each call's input, and a block may publish the input of a public job: pass public=False, "

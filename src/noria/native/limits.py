@@ -17,6 +17,7 @@ from noria.client.files.outside import name_from, without_levels
 from noria.jail.protocol.calls import (
     CHECKPOINT_PATH,
     CORES_MAX,
+    DEFAULT_SECONDS,
     KEPT_PATHS_MAX,
     MEMORY_BYTES_MIN,
     SIGNALS,
@@ -31,7 +32,6 @@ from noria.primitives.times import duration_seconds
 from noria.work.carried.lookup_guest import sent_name
 
 MEMORY_BYTES_PER_CORE: Final = 2 << 30
-SECONDS: Final = 3600
 SIGNAL_SECONDS: Final = 60
 """How long before the time limit a signal comes by default, as in Slurm."""
 
@@ -186,7 +186,7 @@ def limits_of(cores: int | None, memory: str | int | None, time_limit: str | flo
         raise InvalidOption(
             "memory", f'must be a size of at least 64 MiB, such as "16 GiB", not {memory!r:.40}'
         )
-    seconds = SECONDS if time_limit is None else duration_seconds(time_limit)
+    seconds = DEFAULT_SECONDS if time_limit is None else duration_seconds(time_limit)
     if not 0 < seconds <= 2**32:
         raise InvalidOption(
             "time_limit", f'must be a time such as "90s", "30m", "6h" or "2d", not {time_limit!r:.40}'

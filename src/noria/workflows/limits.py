@@ -25,9 +25,9 @@ from snakemake.utils import available_cpu_count
 from snakemake.workflow import Workflow
 
 from noria.client.errors import MemoryLimitReached
-from noria.jail.protocol.calls import CORES_MAX, FUEL_PER_CORE_SECOND
+from noria.jail.protocol.calls import CORES_MAX, DEFAULT_SECONDS, FUEL_PER_CORE_SECOND
 from noria.market.messages import NATIVE_FUEL_MAX
-from noria.native.limits import MEMORY_BYTES_PER_CORE, SECONDS
+from noria.native.limits import MEMORY_BYTES_PER_CORE
 from noria.native.matchmaking.sizes import MachineSize
 from noria.primitives.formatting import count_of
 from noria.primitives.times import format_duration
@@ -159,11 +159,11 @@ class JobLimits:
         bounds = {"the longest for a call of its size": longest}
         if machine.seconds:
             bounds["the longest that a machine allows"] = machine.seconds
-        payable = self._opened()._payable_core_seconds() if wanted > SECONDS else None
+        payable = self._opened()._payable_core_seconds() if wanted > DEFAULT_SECONDS else None
         if payable is not None and wanted * priced_cores > payable:
             # The other half of the money may lie in the caps of other miners.
             bounds["to fit the default budget: raise --noria-budget"] = max(
-                payable // (2 * priced_cores), SECONDS
+                payable // (2 * priced_cores), DEFAULT_SECONDS
             )
         reason = min(bounds, key=bounds.__getitem__)
         if wanted <= bounds[reason]:
@@ -243,7 +243,7 @@ def _stated_seconds(layers: list[list[Any]], cores: int) -> int:
     seconds = 0
     for layer in layers:
         turns = max(math.ceil(sum(min(_threads(job), cores) for job in layer) / cores), 1)
-        seconds += turns * max(60 * _number(job, "runtime") or SECONDS for job in layer)
+        seconds += turns * max(60 * _number(job, "runtime") or DEFAULT_SECONDS for job in layer)
     return seconds
 
 

@@ -15,7 +15,7 @@ from noria.bindings.market.events import ENDED_TOPIC, decode_event
 from noria.execution import contract
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.jury.engines import FIRST, SECOND
-from noria.market.requester.verification.audits import PROBATION_UNITS
+from noria.market.requester.status import PROBATION_UNITS
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.processes import start_nodes, stop_nodes
 from noria.primitives.types import NOR

@@ -8,12 +8,12 @@ from unittest.mock import patch
 
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job import thread
-from noria.jail.protocol.calls import Call
+from noria.jail.protocol.calls import DEFAULT_SECONDS, Call
 from noria.market.requester.errors import JobError
 from noria.market.requester.units import WorkUnit
 from noria.native import executor
 from noria.native.future import NativeFuture
-from noria.native.limits import MEMORY_BYTES_PER_CORE, SECONDS
+from noria.native.limits import MEMORY_BYTES_PER_CORE
 from noria.native.retries.record import AttemptRecord
 from noria.native.retries.series import AttemptSeries
 from noria.native.thread import NativeJobThread
@@ -117,7 +117,7 @@ class UserJob:
         self._thread._transport = UserTransport(f"job{len(lab.jobs)}", lab.machines)
 
     def submit(
-        self, seconds: float, *, cores=1, memory=None, limit=SECONDS, command="sleep", **fields
+        self, seconds: float, *, cores=1, memory=None, limit=DEFAULT_SECONDS, command="sleep", **fields
     ) -> UserCall:
         assert seconds <= limit, "the jails enforce no time limit"
         name = b"%d" % len(self._lab.calls)

@@ -23,7 +23,8 @@ from noria.market.requester import inside, transport
 from noria.native.driver import client
 from noria.node.services import native
 from noria.node.services.native import start_scripts
-from noria.operate.submitted.ending import CollectedScript, collect_script, review_scripts
+from noria.operate.submitted.collecting import CollectedScript, collect_script
+from noria.operate.submitted.ending import review_scripts
 from noria.operate.submitted.project import read_project
 from noria.operate.submitted.sending import ORDER_SECONDS, ScriptOptions, Submission
 from noria.primitives.system import identity

@@ -9,7 +9,8 @@ program over inputs, and this folder has its options and its output.
 - `commands` lists, shows, explains and cancels jobs, with the text in `report`. `logs` reads only the
   journal, except for a submitted script.
 - `collect` fetches the results of a detached job, which has continued without its client.
-- `submit` leaves a script with a member. `submitted` has what the other commands do for such a job.
+- `submit` leaves a script with a member. `submitted` has what the other commands do for such a job, and
+  `script_files` what `collect` does.
 - `dispute` takes invalid results to the court. `court` and `court_report` show one of its cases.
 - `price` shows what the miners ask, and `receipt` verifies receipt files without a node.
 

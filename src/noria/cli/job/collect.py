@@ -61,7 +61,7 @@ def collect(
     their output and exits as that command would have; before that, it exits with 1.
     """
     from noria.batch.native.detached import is_of_command
-    from noria.cli.job import submitted
+    from noria.cli.job import script_files
     from noria.cli.shared.paid_chain import name_chain
     from noria.native.detached import collecting
 
@@ -69,10 +69,10 @@ def collect(
         asyncio.run(name_chain(node, url, facts))
 
     warnings.showwarning = show_warning
-    if (number := submitted.number_in(folder)) is not None:
+    if (number := script_files.number_in(folder)) is not None:
         if forget:
             raise BadArgument("--forget is for detached jobs: `noria job cancel` gives up a submitted script")
-        return asyncio.run(submitted.collect(number, node, waits=wait))
+        return asyncio.run(script_files.collect(number, node, waits=wait))
     forgotten = [address_option(each, "--forget") for each in forget or ()]
     if forget:
         asyncio.run(announce_step(f"this gives up the calls and results at {', '.join(forget)}", yes))

@@ -37,6 +37,8 @@ from noria.primitives.system.environment import ENV_BYTES_MAX, ENV_COUNT_MAX
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
 
 PROGRAM: Final = NATIVE_PROGRAM
+DEFAULT_SECONDS: Final = 3600
+"""The time limit of a call whose user has set none."""
 FUEL_PER_CORE_SECOND: Final = 10**10
 """The fuel that a reserved core costs in a second, whether the call uses it or not."""
 FOLDER_BYTES_MAX: Final = 16 << 30

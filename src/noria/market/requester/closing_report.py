@@ -6,6 +6,7 @@ from noria.market.requester.errors import NOT_OPENED, OPENING_MAY_COME
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import (
     LINGERING,
+    PROBATION_UNITS,
     AssignmentView,
     JobView,
     confidentiality,
@@ -14,7 +15,6 @@ from noria.market.requester.status import (
     native_lines,
     rough_duration,
 )
-from noria.market.requester.verification.audits import PROBATION_UNITS
 from noria.primitives.amounts import short_amount
 from noria.primitives.formatting import count_of
 

@@ -42,6 +42,9 @@ _NOT_READY: Final = {
 }
 """The name and the words of the `Reason` for each state of an assignment."""
 
+PROBATION_UNITS: Final = 10
+"""All of a miner's results are audited until this many are confirmed or pending."""
+
 
 class TransferView(msgspec.Struct, frozen=True):
     """A snapshot of a job's uploads or downloads since their last pause, in bytes before compression.

@@ -31,11 +31,10 @@ from noria.bindings.sending import (
 )
 from noria.bindings.transactions import sign_transaction
 from noria.jail.driver.terms import OUTER_GRACE_SECONDS, ScriptRecord, driver_name
-from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
+from noria.jail.protocol.calls import DEFAULT_SECONDS, FUEL_PER_CORE_SECOND
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract
 from noria.market.requester.lifecycle.ending import end_job
 from noria.native.driver.account import driver_key, make_grant
-from noria.native.limits import SECONDS as CALL_SECONDS
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
@@ -97,7 +96,7 @@ async def default_purse(
     # By default, no job hires a dearer miner.
     price = max([floor, *(ask for ask in asks if ask is not None and ask <= PRICE_FACTOR * floor)])
     # A call reserves money for its own time limit, however soon the script must end.
-    wanted = SPARE_FACTOR * cores * max(seconds, CALL_SECONDS) * FUEL_PER_CORE_SECOND * price
+    wanted = SPARE_FACTOR * cores * max(seconds, DEFAULT_SECONDS) * FUEL_PER_CORE_SECOND * price
     obtainable = OWN_ALLOWANCE if allowance is None else allowance
     return min(wanted, (await access.balance(wallet.address) + obtainable) // 2)
 

@@ -12,18 +12,29 @@ import errno
 import shutil
 import time
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from noria.account.providers.network_access import RequesterAccess
+from noria.bindings.access import ChainAccessError
 from noria.client.files.delivery.backups import digest_of
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import FULL
 from noria.jail.driver.terms import LOG, SENT_FILE, ScriptRecord
 from noria.market.messages import ScriptFile
-from noria.operate.submitted.link import HostFailed, HostRefused, ScriptLink
+from noria.operate.submitted import records
+from noria.operate.submitted.ending import is_over, return_money, unknown_records
+from noria.operate.submitted.link import (
+    HostFailed,
+    HostRefused,
+    HostSilent,
+    ScriptLink,
+    link_to,
+)
 from noria.operate.submitted.placing import (
     FOLDER,
     CollectedFiles,
@@ -41,7 +52,7 @@ from noria.primitives.errors import OperationError
 from noria.primitives.formatting import memory_size
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.text import one_line
-from noria.work.files.manifest import Folder
+from noria.work.files.manifest import EMPTY_FOLDER, Folder
 from noria.work.files.source import version_digest
 
 INCOMING: Final = "incoming"
@@ -54,6 +65,7 @@ FILE_SECONDS: Final = 120.0
 BYTES_PER_SECOND_MIN: Final = 10_000
 """A file may take `FILE_SECONDS` and its size at this rate. The next collection continues a slower one."""
 DIGEST_BYTES: Final = 20
+WAIT_SECONDS: Final = 2.0
 
 
 def save_sent(record: ScriptRecord, folder: Folder) -> None:
@@ -229,3 +241,55 @@ async def _save_log(link: ScriptLink, path: Path, found: CollectedFiles) -> None
                 file.write(piece)
         except LogTooLong as error:
             found.omitted.append(str(error))
+
+
+@dataclass(frozen=True, slots=True)
+class CollectedScript:
+    """The files of one collection, the words about the money, the host's `problem`, and any failure."""
+
+    files: CollectedFiles
+    money: str = ""
+    problem: str = ""
+    failure: OperationError | None = None
+
+
+async def collect_script(access: RequesterAccess, record: ScriptRecord, *, waits: bool) -> CollectedScript:
+    """Fetch a script's files, with `waits` after its end. If it is over, also return its money.
+
+    The money returns even if the files cannot, because it needs no host.
+    """
+    found = CollectedFiles(None, records.folder_of(record.name) / ASIDE)
+    problem = money = ""
+    failure = None
+    async with link_to(access, record) as link:
+        # This wait needs no lock, so the user can still cancel the script. Its time limit bounds it.
+        while waits and not is_over(record, None, time.time()):
+            with suppress(HostSilent):
+                if (state := await link.state()) is None or state.phase == "ended":
+                    break
+            await asyncio.sleep(WAIT_SECONDS)
+        with records.locked(record):
+            try:
+                await collect_files(link, record, found)
+            except OperationError as error:
+                failure = error
+                problem = "" if found.state else str(error)
+            try:
+                if is_over(record, found.state, (await access.head()).timestamp):
+                    money = await return_money(access, record)
+            except (OperationError, ChainAccessError) as error:
+                failure = failure or OperationError(str(error))
+    return CollectedScript(found, money, problem, failure)
+
+
+async def recover_record(access: RequesterAccess, number: int, project: Path) -> ScriptRecord | None:
+    """Rebuild the record of a job that runs a script and still has a purse, from the wallet and the chain.
+
+    Nothing tells what was sent, so every file that exists in `project` counts as the user's edit.
+    """
+    record = next((each for each in await unknown_records(access) if each.job == number), None)
+    if record is not None:
+        record.project = str(project)
+        with records.new_record(record):
+            save_sent(record, EMPTY_FOLDER)
+    return record

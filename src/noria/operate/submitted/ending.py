@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from noria.account.jobs.store import ELSEWHERE, opened_journal, view_of
@@ -21,21 +20,17 @@ from noria.market.messages import ScriptState
 from noria.market.requester.journal import DETACHED, JournalError, StoredJob
 from noria.native.driver.purse import PurseError, Settled, lost_records, settle
 from noria.operate.submitted import records
-from noria.operate.submitted.collecting import ASIDE, collect_files, save_sent
-from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to
-from noria.operate.submitted.placing import CollectedFiles
+from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, link_to
 from noria.operate.submitted.watching import read_script, read_scripts
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Hash32
-from noria.work.files.manifest import EMPTY_FOLDER
 
 REFUND_SECONDS: Final = 60.0
 """`collect` and `cancel` wait this long for the refunds, which a group pays after a few blocks."""
 KILL_SECONDS: Final = 5.0
 """The time in which a host kills a script that has ignored Ctrl-C."""
-WAIT_SECONDS: Final = 2.0
 REVIEW_SECONDS: Final = 30.0
 """`list` spends at most this long on one script's money."""
 DUST_WEI: Final = NOR // 10_000
@@ -50,16 +45,6 @@ class Reviewed:
     state: ScriptState | None
     problem: str
     money: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class CollectedScript:
-    """The files of one collection, the words about the money, the host's `problem`, and any failure."""
-
-    files: CollectedFiles
-    money: str = ""
-    problem: str = ""
-    failure: OperationError | None = None
 
 
 def is_over(record: ScriptRecord, state: ScriptState | None, now: float) -> bool:
@@ -122,35 +107,6 @@ def _note_closing(record: ScriptRecord) -> None:
             and PrivateKey(stored.session_key).address == record.session
         ):
             journal.set_state(stored.id, "closing")
-
-
-async def collect_script(access: RequesterAccess, record: ScriptRecord, *, waits: bool) -> CollectedScript:
-    """Fetch a script's files, with `waits` after its end. If it is over, also return its money.
-
-    The money returns even if the files cannot, because it needs no host.
-    """
-    found = CollectedFiles(None, records.folder_of(record.name) / ASIDE)
-    problem = money = ""
-    failure = None
-    async with link_to(access, record) as link:
-        # This wait needs no lock, so the user can still cancel the script. Its time limit bounds it.
-        while waits and not is_over(record, None, time.time()):
-            with suppress(HostSilent):
-                if (state := await link.state()) is None or state.phase == "ended":
-                    break
-            await asyncio.sleep(WAIT_SECONDS)
-        with records.locked(record):
-            try:
-                await collect_files(link, record, found)
-            except OperationError as error:
-                failure = error
-                problem = "" if found.state else str(error)
-            try:
-                if is_over(record, found.state, (await access.head()).timestamp):
-                    money = await return_money(access, record)
-            except (OperationError, ChainAccessError) as error:
-                failure = failure or OperationError(str(error))
-    return CollectedScript(found, money, problem, failure)
 
 
 async def cancel_script(
@@ -244,16 +200,3 @@ async def opener_of(access: RequesterAccess, number: int) -> ScriptRecord | None
         return None
     own = (each for each in records.all_records(lambda _: None) if each.genesis == access.genesis_root)
     return next((each for each in own if each.grant.account == found.job.requester), None)
-
-
-async def recover_record(access: RequesterAccess, number: int, project: Path) -> ScriptRecord | None:
-    """Rebuild the record of a job that runs a script and still has a purse, from the wallet and the chain.
-
-    Nothing tells what was sent, so every file that exists in `project` counts as the user's edit.
-    """
-    record = next((each for each in await unknown_records(access) if each.job == number), None)
-    if record is not None:
-        record.project = str(project)
-        with records.new_record(record):
-            save_sent(record, EMPTY_FOLDER)
-    return record

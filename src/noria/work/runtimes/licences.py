@@ -6,8 +6,6 @@ Noria's package holds them, because a machine that gets a runtime from its peers
 from __future__ import annotations
 
 import io
-import tarfile
-import zipfile
 from pathlib import Path, PurePosixPath
 
 from noria.work.runtimes.catalogue import RuntimePin
@@ -20,6 +18,10 @@ def licences_path(pin: RuntimePin) -> Path:
 
 def pack_licences(wheel: Path) -> bytes:
     """Return a wheel's licence folders as a ``.tar.xz`` archive without times or owners."""
+    # Every script imports this module, and only maintainers pack licences.
+    import tarfile
+    import zipfile
+
     packed = io.BytesIO()
     with zipfile.ZipFile(wheel) as source, tarfile.open(fileobj=packed, mode="w:xz") as archive:
         for path in map(PurePosixPath, sorted(source.namelist())):

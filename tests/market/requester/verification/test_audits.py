@@ -12,8 +12,9 @@ import pytest
 from noria.bindings.typed_data import signer_of
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoAgreement
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.status import PROBATION_UNITS
 from noria.market.requester.verification import audits
-from noria.market.requester.verification.audits import PROBATION_UNITS, audit_probability
+from noria.market.requester.verification.audits import audit_probability
 from noria.market.requester.verification.evidence import INPUT_BYTES_MAX, PER_ASSIGNMENT_MAX
 from noria.primitives.disk import spool
 from noria.work.units.ids import blob_id, unit_id

@@ -12,11 +12,10 @@ from secrets import SystemRandom
 from typing import Final
 
 from noria.market.requester.scheduling.links import AssignmentLink
+from noria.market.requester.status import PROBATION_UNITS
 from noria.market.requester.units import Replica, UnitCounts, UnitState, receipt_key
 from noria.work.units.receipts import Status
 
-PROBATION_UNITS: Final = 10
-"""All of a miner's results are audited until this many are confirmed or pending."""
 PENDING_MAX: Final = 10
 """A miner with this many unfinished audits gets no new units. Lies are faster than their audits."""
 
