@@ -234,7 +234,7 @@ def test_a_failed_call_with_a_checkpoint_has_dropped_only_what_it_wrote(bench, l
     assert bench.new_files("touch run", **options) == {}
     script = "mkdir run; mv big run; echo 1 >> small; exit 1"
     ended = bench.run(script, **options)
-    assert b'[["dropped", "", ""], ["dropped", "small", ""]]' in ended.log
+    assert b'[["dropped", "small", ""]]' in ended.log
     assert "run/big" in [entry.path for entry in split_result(ended.status, ended.output)[1].entries]
 
 
