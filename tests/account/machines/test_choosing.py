@@ -42,7 +42,7 @@ class Group:
         return {
             miner: "it does not answer"
             if name is ASLEEP
-            else MachineActivity(name, 1, "", 0, [], [], labels=self.labels.get(miner))
+            else MachineActivity(name, 1, "", 0, [], [], labels=self.labels.get(miner, ()))
             for miner, name in self.names.items()
         }
 
