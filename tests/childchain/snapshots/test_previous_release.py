@@ -7,7 +7,6 @@ import pytest
 
 from noria.childchain.client.keepers.directory import RpcDirectory
 from noria.childchain.node.service import ChildConfig, open_child
-from noria.childchain.replica import kept_pages
 from noria.childchain.replica.portal_state import PreimageKind
 from noria.childchain.snapshots import download, outbox, preimages
 from noria.childchain.snapshots.download import load_snapshot
@@ -58,8 +57,7 @@ async def test_a_snapshot_passes_through_an_old_node(world, tmp_path, monkeypatc
     assert contents(replica) == contents(source)
 
 
-async def test_kept_blocks_pass_through_an_old_node(lone, tmp_path, monkeypatch):
-    monkeypatch.setattr(kept_pages, "PAGE_BYTES", 200)
+async def test_kept_blocks_pass_through_an_old_node(lone, tmp_path):
     proposal = proposal_of(*await (await lone.thief()).draft(blocks=30))
     await lone.commit_kept(proposal, [await lone.ask_to_sign(0, proposal)])
     async with (
