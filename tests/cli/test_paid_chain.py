@@ -110,7 +110,7 @@ def test_two_local_chains_give_a_warning_unless_the_user_chooses(
     (tmp_path / HERE / FILE).write_text(json.dumps({"nodes": [{"name": "node-1", "rpc_port": dev.port}]}))
     send = ("send", "--from", "0x" + dev_accounts()[0].address.hex())
     with noria_dev("--quiet", "--chain-id", "7") as other:
-        for module in ("client.providers.local_network", "cli.shared.node_access"):
+        for module in ("account.providers.local_network", "cli.shared.node_access"):
             monkeypatch.setattr(f"noria.{module}.DEFAULT_URL", other.url)
         line, warning = remarks("wallet", "faucet")
         assert line.endswith(f" at {dev.url}")
