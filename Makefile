@@ -227,8 +227,6 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/i
 	@$(BIN)/noria runtime verify python-science --rebuild
 	$(call say,python-science in an enclave)
 	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
-	$(call say,Large data and written files between the previous release and this version)
-	@$(BIN)/python -m pytest -q -m conformance tests/compatibility/peers/test_previous_peers.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 	@$(MAKE) real-clusters

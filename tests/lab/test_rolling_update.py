@@ -67,7 +67,9 @@ def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path)
         (late.home / "project").mkdir()
         (late.home / "project/steps.py").write_text(SUBMITTED)
         assert "start again" not in in_project(late, "job submit --on ws2 --time-limit 1h steps.py").finish()
-        wait_for("the script's file", lambda: list((second.home / FOLDER).glob("**/project/early.txt")), 1, 90)
+        wait_for(
+            "the script's file", lambda: list((second.home / FOLDER).glob("**/project/early.txt")), 1, 90
+        )
         for machine in founders:
             del machine.environment["PYTHONPATH"]
             assert "the submitted script of job 1 on ws2" in words(machine.noria("network upgrade").finish(1))
