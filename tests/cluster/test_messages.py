@@ -5,7 +5,7 @@ import random
 import pytest
 
 from noria.cluster import messages as m
-from noria.cluster.miner.stream import CheckedStream
+from noria.cluster.miner.sandbox import CheckedStream
 from noria.work.units.receipts import Status
 from noria.work.workers import MachineFailure, Outcome
 

@@ -31,7 +31,7 @@ from noria.market.requester import journal_schema as requester_schema
 from noria.market.requester.journal import JobJournal
 from noria.native.detached import book
 from noria.node import faucet_ledger
-from noria.node.dev.forking.cache import StateCache
+from noria.node.dev.forking.forked_state import StateCache
 from noria.node.group import issued
 from noria.oracle.panel.guard import SigningGuard
 from noria.oracle.panel.records import RecordStore

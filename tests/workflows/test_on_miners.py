@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.operate.submitted.snakefiles import imports_as_python, rule_environments, snakefiles_of
+from noria.operate.submitted.project import imports_as_python, rule_environments, snakefiles_of
 from tests.cli.job.script_group import HOSTING, Laptop, await_log, script_logs
 from tests.cli.network.computers import Computers
 from tests.cli.network.computers import computer as computer

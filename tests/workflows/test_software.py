@@ -14,7 +14,7 @@ import snakemake.api as _api  # noqa: F401 - Snakemake allows its imports only i
 from noria.jail.protocol.calls import Call
 from noria.market.requester.errors import NotFunded
 from noria.native.matchmaking.software import SoftwareSurvey, first_question
-from noria.operate.submitted.snakefiles import rule_environments
+from noria.operate.submitted.project import rule_environments
 from noria.primitives.types import Address
 from noria.workflows.results import reason_of
 from tests.native.conda.channel import Channel

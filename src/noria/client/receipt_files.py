@@ -9,14 +9,16 @@ The receipt of a unit with files names their folder, but does not hold them.
 from __future__ import annotations
 
 import os
+import stat
+import threading
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from noria.client.job.receipt_updates import update_soon
-from noria.client.receipts.batches import WRITING, add_batch, read_saved, take_batches
 from noria.client.receipts.enclaves import check_entry, enclave_lines
 from noria.client.receipts.format import (
     FILE_BYTES_MAX,
@@ -37,11 +39,13 @@ from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.decoding import decode_text
+from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import Error
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.sum_tree import SumTreeError
 from noria.primitives.types import HASH_BYTES, ZERO_HASH, Address, Hash32, Wei
+from noria.primitives.voice import LOGGER
 from noria.work.files.manifest import FolderId, folder_program
 from noria.work.units.batches import BatchCommitment, BatchError, decode_proof, verify
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
@@ -423,3 +427,41 @@ def _hash(text: str, name: str) -> Hash32:
     if len(data) != HASH_BYTES:
         raise ValueError(f"{name} has {len(data)} bytes, not {HASH_BYTES}")
     return Hash32(data)
+
+
+# Add the batches that prove a payment to a receipt file that was saved before their approval.
+
+
+WRITING: Final = threading.Lock()
+"""Keeps an update from replacing a file that the program saves at the same time."""
+
+
+def read_saved(path: Path) -> ReceiptFileJson | None:
+    """Return the receipt in a regular file, if there is one. A link may lead to a stream."""
+    try:
+        found = path.lstat()
+        if not stat.S_ISREG(found.st_mode) or found.st_size > FILE_BYTES_MAX:
+            return None
+        return msgspec.json.decode(decode_text(path.read_bytes()), type=ReceiptFileJson)
+    except (OSError, ValueError, msgspec.MsgspecError, RecursionError):
+        return None
+
+
+def take_batches(file: ReceiptFileJson, entries: list[ReceiptReplicaJson]) -> bool:
+    """Replace a file's entries by the last ones with a batch for their receipts. Return whether any fit."""
+    proven = {entry.receipt: entry for entry in entries if entry.batch is not None}
+    file.replicas = [proven.get(entry.receipt, entry) for entry in file.replicas]
+    return any(entry.receipt in proven for entry in file.replicas)
+
+
+def add_batch(path: Path, signed: SignedReceipt) -> None:
+    """Add a miner's batch to a saved file, unless the user has moved or replaced that."""
+    with WRITING:
+        file = read_saved(path)
+        if file is None or not take_batches(file, [replica_entry(signed)]):
+            return
+        try:
+            mode = stat.S_IMODE(path.stat().st_mode)
+            write_atomically(path, encode_file(file) + b"\n", sync="nothing", mode=mode, shared=True)
+        except OSError as error:
+            LOGGER.warning("the receipt %s lacks the proof of its payment: %s", path, error.strerror)

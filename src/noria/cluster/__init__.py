@@ -18,7 +18,6 @@ Terms:
 Parts:
 
 - `messages.py` defines the requests and answers. The names of its classes are their tags on the wire.
-- `versions.py` says which releases of an agent and a miner work together.
 - `miner/` queues work, places it on machines, checks the results and retries. It has its own thread.
 - `agent/` is the process on each other machine. It has one event loop.
 - `native/` adds native calls as a second kind of work, on both sides.

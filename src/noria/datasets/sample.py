@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import re
+import tempfile
+import zipfile
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
+
+from openpyxl.reader.strings import read_string_table
 
 from noria._core import Cells
 from noria.client.files.inputs.trees import scan
@@ -14,11 +20,11 @@ from noria.datasets.listing import SAMPLE_BYTES_MAX, check_names
 from noria.datasets.person import DeclaredPerson, check_person
 from noria.datasets.samples.copies import CopyDetector, pair_columns
 from noria.datasets.samples.excerpt import Place, TableExcerpt, header_of, placed_blocks
-from noria.datasets.samples.hidden import public_bytes, refuse_hidden
 from noria.datasets.samples.likeness import RISK, compare_columns, compare_layouts
 from noria.datasets.samples.people import doubt_headers
+from noria.datasets.tables import typed
 from noria.datasets.tables.formats import refuse_unreadable
-from noria.datasets.tables.reading import read_tables
+from noria.datasets.tables.reading import read_tables, unpacked
 from noria.datasets.tables.table import Columns, RowBlock, StreamedTable, UnknownFormat
 from noria.functions.captured import CannotTravel
 from noria.primitives.disk.files import sha256_of
@@ -206,3 +212,67 @@ def _compare_files(
             raise BadSample(
                 f"the data has no table like {part}{fake.path}, so it cannot be checked: remove it"
             )
+
+
+# Refuse or remove the parts of a sample's file that a person does not see in its cells.
+
+
+_PARTS: Final = {
+    "comments": re.compile(r"comments?[^/]*\.xml$", re.IGNORECASE),
+    "a pivot table with a copy of its source": re.compile(r"/pivotCache/"),
+    "links with values of other workbooks": re.compile(r"/externalLinks/|/model/"),
+    "charts, pictures or text boxes": re.compile(r"/(charts|media|drawings|embeddings)/|thumbnail"),
+    "tracked changes": re.compile(r"/revisions/"),
+    "macros": re.compile(r"vbaProject"),
+}
+
+
+def refuse_hidden(path: Path, kind: str) -> None:
+    """Raise `BadSample` if a readable file of this format has such a part."""
+    with unpacked(path) as (stream, _):
+        found = _in_xlsx(stream) if kind == typed.XLSX else _in_xls(stream) if kind == typed.XLS else ""
+    if found:
+        raise BadSample(
+            f"{path} has {found}, where real records can hide: paste only its values into a new workbook, "
+            "or let `noria data sample` invent the sample"
+        )
+
+
+def _in_xlsx(stream: IO[bytes]) -> str:
+    archive = zipfile.ZipFile(stream)
+    if "xl/workbook.xml" not in archive.namelist():
+        return "a workbook inside an archive"
+    with closing(typed.open_xlsx(stream)) as book:
+        used = set()
+        for sheet in book.worksheets:
+            if sheet.sheet_state != "visible":
+                return f"the hidden sheet {sheet.title!r}"
+            sheet.reset_dimensions()
+            used |= {value for row in sheet.iter_rows(values_only=True) for value in row}
+    for what, pattern in _PARTS.items():
+        if any(map(pattern.search, archive.namelist())):
+            return what
+    if typed.STRINGS in archive.namelist():
+        with archive.open(typed.STRINGS) as strings:
+            if any(text.strip() and text not in used for text in read_string_table(strings)):
+                return "texts of deleted cells"
+    return ""
+
+
+def _in_xls(stream: IO[bytes]) -> str:
+    for sheet in typed.open_xls(stream).sheets():
+        if sheet.visibility:
+            return f"the hidden sheet {sheet.name!r}"
+        if sheet.cell_note_map:
+            return "comments"
+    return ""
+
+
+def public_bytes(path: Path, kind: str) -> bytes:
+    """Return a sample's file. A database is rebuilt, because its free space keeps deleted rows."""
+    if kind != typed.SQLITE:
+        return path.read_bytes()
+    with tempfile.TemporaryDirectory() as folder, closing(typed.open_sqlite(path)) as database:
+        copy = Path(folder, "sample")
+        database.execute("VACUUM INTO ?", (str(copy),))
+        return copy.read_bytes()

@@ -5,9 +5,12 @@ from __future__ import annotations
 import errno
 import importlib
 import os
+import pickle
 import sys
+from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -22,16 +25,16 @@ from noria.functions.results.decoder import Budget
 from noria.functions.results.parts import decode_any
 from noria.native.bootstrap.appendix import APPENDED
 from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable, moved
-from noria.native.bootstrap.tensors import FORM
+from noria.native.bootstrap.tensors import FORM, check_form, from_form
 from noria.native.remote import NativeRemote
 from noria.native.values.returned import AppendixReader
-from noria.native.values.tensors import HeldTensors, ReturnedForm
 from noria.primitives.system.storage import is_shared_block
 from noria.work.errors import MalformedResult
 from noria.work.files.source import FolderSource
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.science_guest.libraries import library
 
 TRACEBACK_LENGTH_MAX: Final = 1 << 18
 """A longer traceback keeps its aliases, because a miner could fill it with them to use up memory."""
@@ -146,3 +149,63 @@ def _raise(stdout: bytes, classes: dict[str, type], imports: tuple[str, ...], fo
             # The advice on files, which `decode_result` has added, does not help here.
             error.__notes__[-1] = SHARED_BLOCK
         raise
+
+
+# Open the tensors and state dictionaries of an untrusted result, which `bootstrap/tensors.py` describes.
+
+
+@dataclass(frozen=True, slots=True)
+class ReturnedForm:
+    """The form of a returned tensor or state dictionary. An invalid one raises `MalformedValue`."""
+
+    name: str
+    form: object
+
+    def __post_init__(self) -> None:
+        try:
+            check_form(self.name, self.form)
+        except ValueError as error:
+            raise MalformedValue(f"malformed tensor: {error}") from error
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return from_form, (self.name, self.form)
+
+    def pickled(self) -> bytes:
+        """Return a pickle of the value for a `Remote`, whose jail may have what this process lacks."""
+        return pickle.dumps(self, 5)
+
+    def built(self) -> Any:
+        """Return the value, or None if this process has no PyTorch that knows its type of elements."""
+        try:
+            with library("torch").inference_mode(False):
+                return from_form(self.name, self.form)
+        except (ImportError, AttributeError):
+            return None
+        except (ValueError, RuntimeError) as error:
+            raise MalformedValue(f"malformed tensor: {error!s:.200}") from error
+
+
+class HeldTensors:
+    """Keeps a result's tensors empty until it is decoded.
+
+    The decoder passes parts to libraries. Iterating over a tensor would turn each byte into an object.
+    """
+
+    def __init__(self) -> None:
+        self._held: list[tuple[Any, Any]] = []
+
+    def hold(self, value: Any) -> Any:
+        """Return what stands for a built value in the result."""
+        torch = library("torch")
+        is_state = type(value) is OrderedDict
+        with torch.inference_mode(False):
+            for tensor in value.values() if is_state else [value]:
+                self._held.append((tensor, tensor.data))
+                tensor.data = tensor.new_empty(0)
+        return value
+
+    def release(self) -> None:
+        """Give each tensor its elements."""
+        for tensor, data in self._held:
+            tensor.data = data
+        self._held.clear()

@@ -9,7 +9,7 @@ from noria.bindings.access import ChainAccessError
 from noria.childchain.client.names import KnownChild
 from noria.childchain.keepers.plans import APPROVAL_FILE, ORDER_FILE, RotationPlan, write_plan
 from noria.childchain.keepers.rotation import request_digest
-from noria.childchain.operator import rotation
+from noria.childchain.operator import service
 from noria.operate.servers import child_rotation
 from noria.operate.servers.child_folders import remember_folder
 from noria.primitives.errors import OperationError
@@ -26,7 +26,7 @@ SUCCESSOR = roster_of((1,), 1)
 
 @pytest.fixture(autouse=True)
 def timing(monkeypatch):
-    monkeypatch.setattr(rotation, "ATTEMPT_SECONDS", 120)
+    monkeypatch.setattr(service, "ATTEMPT_SECONDS", 120)
     monkeypatch.setattr(child_rotation, "POLL_SECONDS", 0.01)
 
 
@@ -100,9 +100,9 @@ async def test_a_rotation_that_lacks_a_signature_sends_nothing_and_commits_go_on
         await approve(shop, roster_of((0,), 1), 1, 2)
         await refused(roster_of((0,), 1), "1 of the new keepers")
         shop.directory.nodes[url_of(3)] = silent
-        monkeypatch.setattr(rotation, "ATTEMPT_SECONDS", 0.01)
+        monkeypatch.setattr(service, "ATTEMPT_SECONDS", 0.01)
         await refused(NEXT, "not answered in time")
-        monkeypatch.setattr(rotation, "ROTATION_GAS", 10**30)
+        monkeypatch.setattr(service, "ROTATION_GAS", 10**30)
         await refused(NEXT, "needs its money for commits and a proof")
         assert await shop.parent.access.nonce(OWNER.address) == nonce
         await shop.pay(node, ALICE, 0)

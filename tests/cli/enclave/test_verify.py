@@ -7,7 +7,7 @@ import pytest
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.attestation.simulator import SimulatedMachine
-from noria.cli.enclave.times import parse_time
+from noria.cli.enclave.verify import parse_time
 from noria.enclave.quote_files import read_collateral, read_quote
 from noria.primitives.errors import BadArgument
 from tests.attestation.mock_pccs import MockPccs

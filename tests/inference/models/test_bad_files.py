@@ -12,7 +12,7 @@ import pytest
 from noria import _core
 from noria.inference.models.errors import InvalidModelFile, ModelProblem, UnsupportedModel
 from noria.inference.models.files import HEADER_BYTES_MAX
-from noria.inference.models.gguf_header import _ENCODINGS, read_header
+from noria.inference.models.gguf import _ENCODINGS, read_header
 from noria.inference.models.importer import read_source
 from tests.cases import CASES
 from tests.inference.gguf_copy import write_gguf

@@ -10,8 +10,8 @@ import tokenizers
 from noria import _core
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.models.errors import ModelProblem
+from noria.inference.models.hugging_face import LlamaScaling
 from noria.inference.models.importer import import_model, read_source
-from noria.inference.models.rotary import LlamaScaling
 from noria.inference.models.source import Settings
 from noria.work.units.ids import blob_id
 from tests.inference.gguf_copy import read_tensors, write_gguf

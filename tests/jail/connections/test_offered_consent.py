@@ -7,8 +7,7 @@ from msgspec.structs import replace
 
 from noria.market.messages import NativeOffer
 from noria.market.requester.assignment.connection import Connection, NotReachable
-from noria.native.matchmaking.consent import consent_lack
-from noria.native.matchmaking.search import NativeSearch, NoNativeOffer
+from noria.native.matchmaking.search import NativeSearch, NoNativeOffer, consent_lack
 from tests.contracts.market import key_of
 
 MACHINE = NativeOffer(2, 1 << 30, 1 << 30, ["3.12"], True, [])

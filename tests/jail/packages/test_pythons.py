@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria._core import MachineFailure
-from noria.cli.mining.agent_native import AgentNativeOptions
+from noria.cli.mining.agent import AgentNativeOptions
 from noria.cli.mining.native import NativeOptions
 from noria.jail.mounts.view import Python
 from noria.jail.packages import Packages
@@ -19,7 +19,7 @@ from noria.jail.trial import trial_call
 from noria.native.matchmaking.search import NOT_NATIVE, NoNativeOffer
 from noria.operate.miner import pythons
 from noria.operate.miner.pythons import PythonFetcher, PythonNotFetched, links_folder
-from noria.operate.network.group.python_fit import PythonFit, count_fitting
+from noria.operate.network.group.using import PythonFit, count_fitting
 from noria.primitives.errors import BadArgument
 from tests.native.jails import Bench, require_jail
 from tests.native.package_index import publish as publish

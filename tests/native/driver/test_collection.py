@@ -6,10 +6,10 @@ import threading
 
 import pytest
 
-from noria.jail.driver import collection
-from noria.jail.driver.collection import list_changes, read_piece, read_written
+from noria.jail.driver import requests
+from noria.jail.driver.hosting import Uptime
+from noria.jail.driver.requests import list_changes, read_piece, read_written
 from noria.jail.driver.store import content_hash, fingerprint
-from noria.jail.driver.uptime import Uptime
 from noria.market.messages import (
     OMITTED_MAX,
     PIECE_BYTES_MAX,
@@ -123,7 +123,7 @@ def test_a_listing_is_bounded_in_bytes_depth_and_entries(project, monkeypatch):
     for number in range(100):
         (project / f"link{number}").symlink_to("nowhere")
     assert len(listed(project)[1]) == OMITTED_MAX
-    monkeypatch.setattr(collection, "ENTRIES_MAX", 10)
+    monkeypatch.setattr(requests, "ENTRIES_MAX", 10)
     files, omitted = listed(project, ["beyond the limit"])
     assert (files, omitted[0]) == ([], "'.' cannot return: the project has more than 10 files")
 

@@ -18,8 +18,8 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.grants import LIFE_SECONDS_MAX, MISSING_SECONDS, REMEMBERED_SECONDS, Grants
 from noria.market.miner.storage.journal import open_journal
 from noria.native.driver.account import make_grant
-from noria.node.group.admissions import Admissions
 from noria.node.group.issued import FILE, IssuedInvitations
+from noria.node.group.payer import Admissions
 from noria.primitives.keys import PrivateKey
 from tests.native.driver.group_chain import DAY, FOUNDER, HOST, OTHER, WALLET, GroupChain, Submitted
 

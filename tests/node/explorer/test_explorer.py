@@ -25,8 +25,7 @@ from noria.market.miner.payment.days import DaySums
 from noria.market.miner.storage.journal import open_journal
 from noria.node.explorer import children, enclaves, events, explorer, feeds, jobs, miners
 from noria.node.explorer import reader as reading
-from noria.node.explorer.machine import Machine
-from noria.node.explorer.refutations import Refutations
+from noria.node.explorer.explorer import Machine, Refutations
 from noria.node.services.block_income import block_income, count_blocks
 from noria.node.services.market_access import NodeAccess
 from noria.node.storage.node_folder import NodeFolder

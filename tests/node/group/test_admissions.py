@@ -12,7 +12,6 @@ from noria.account.funding.sponsors import read_outcome, seek_admission
 from noria.bindings.members import is_member, read_objectors, retire
 from noria.bindings.sending import TransactionSender
 from noria.market.sponsorship import CONTEXT, Admit, Admitted, Outcome, Pending
-from noria.node.group import admissions
 from noria.node.group import issued as store
 from noria.node.group.errors import WrongCode
 from noria.node.group.issued import IssuedInvitations, id_of
@@ -111,7 +110,7 @@ async def test_a_refusal_gives_its_reason(issuer: Issuer, tmp_path: Path, monkey
 
 
 async def test_a_revocation_expels_its_accounts_once_the_node_runs(issuer: Issuer, monkeypatch) -> None:
-    monkeypatch.setattr(admissions, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr("noria.node.group.payer.POLL_SECONDS", 0.01)
     for account, key in ((GUEST, KEY), (PrivateKey(accounts()[1].private_key), KEY), (OTHER, SECOND_KEY)):
         assert await issuer.redeem(account, key) == Admitted()
     issuer.issued.revoke(id_of(KEY))
@@ -153,7 +152,7 @@ async def expel_all(issuer: Issuer, *accounts: PrivateKey) -> None:
 async def test_a_chain_that_lacks_an_expulsion_gets_it_again(
     issuer: Issuer, tmp_path: Path, monkeypatch
 ) -> None:
-    monkeypatch.setattr(admissions, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr("noria.node.group.payer.POLL_SECONDS", 0.01)
     rejoined = Issuer(OtherBranch(tmp_path / "other"), IssuedInvitations(tmp_path))
     for account in (OTHER, GUEST):
         assert await issuer.redeem(account) == await rejoined.redeem(account) == Admitted()

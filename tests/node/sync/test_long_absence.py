@@ -16,7 +16,7 @@ from noria.node.storage.old_chain import read_rejoining
 from noria.node.sync import long_absence
 from noria.node.sync.checkpoint.service import start_options
 from noria.node.sync.long_absence import LongAbsenceWatch
-from noria.operate.network.group.returning import give_up_branch
+from noria.operate.network.group.node import give_up_branch
 from tests.chain.harness import address
 from tests.node.joining import JoiningNode
 from tests.node.virtual_group import GRANT, play

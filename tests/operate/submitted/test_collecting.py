@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import pytest
 
-from noria.cli.job.submitted import _file_lines, _file_warnings
+from noria.cli.job.script_files import _file_lines, _file_warnings
 from noria.client.files.delivery import writer
 from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState

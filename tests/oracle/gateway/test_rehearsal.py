@@ -12,8 +12,9 @@ import pytest
 from noria.account.providers.rpc_access import RpcAccess
 from noria.node.dev.oracle import StandInConfig
 from noria.operate.servers.oracle_gateway import GatewayStuck
+from noria.oracle import rehearsal
 from noria.oracle.client.explanation import GATEWAY_NOTE, explain_request
-from noria.oracle.gateway import rehearsal, results, waiting_room
+from noria.oracle.gateway import results, waiting_room
 from noria.oracle.hub.views import read_credit
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.network.settings import eventually

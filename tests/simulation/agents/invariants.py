@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from noria._core import MachineFailure
-from noria.cluster.agent.session import AgentSession
+from noria.cluster.agent.service import AgentSession
 from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.losses import LOSSES_MAX
 from noria.cluster.miner.service import SWEEP_SECONDS

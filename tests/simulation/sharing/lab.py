@@ -37,7 +37,7 @@ from noria.market.miner.scheduling.turns import FairShare
 from noria.market.requester.assignment import log_poller, session
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.native.job import runner, watchdog
-from noria.native.matchmaking import remembered
+from noria.native.matchmaking import sleepers
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import GIB, now
 from tests.simulation.sharing.chain import BLOCK_SECONDS, Ledger, answering
@@ -122,7 +122,7 @@ async def shared_lab(pace: Pace = EXACT, seconds_max: float = HOUR) -> AsyncIter
         structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
         async with asyncio.TaskGroup() as group:
             lab = SharedLab(folder, pace, group)
-            stack.enter_context(patch.object(remembered, "network_file", lambda: folder / "network"))
+            stack.enter_context(patch.object(sleepers, "network_file", lambda: folder / "network"))
             for change in (*_chain_reads(lab.ledger), *_timers(lab)):
                 stack.enter_context(change)
             try:

@@ -9,7 +9,7 @@ from noria.market.requester import machine_names
 from noria.market.requester.errors import JobClosed, NoMachine
 from noria.market.requester.machine_wish import MachineWish
 from noria.native.job import recruiting
-from noria.native.matchmaking import opening_wait, remembered, software
+from noria.native.matchmaking import opening_wait, sleepers, software
 from noria.native.matchmaking.search import NativeSearch
 from tests.native.fake_miners import now
 from tests.native.virtual_jobs import virtual
@@ -280,8 +280,8 @@ async def test_only_a_call_that_is_known_to_fit_waits_for_a_machine_that_is_long
         assert "ws2 has been away for more than a day" in str(typo.error)
         assert not large.ended.is_set()
 
-        later = time.time() + (remembered.MEMORY_DAYS + 1) * DAY
-        monkeypatch.setattr(remembered, "_today", lambda: int(later) // DAY)
+        later = time.time() + (sleepers.MEMORY_DAYS + 1) * DAY
+        monkeypatch.setattr(sleepers, "_today", lambda: int(later) // DAY)
         assert isinstance((await run_alone(lab, cores=2)).error, NoMachine)
 
 

@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import os
+import sys
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Self
+from typing import Final, Self
 
+from noria.account.providers.local_network import NODE_VARIABLE
 from noria.account.providers.network_access import open_access
 from noria.account.providers.rpc_access import RpcAccess
 from noria.account.wallet import Wallet, open_wallet
 from noria.bindings.access import TransactionResult
 from noria.childchain.client import claims, completion, deposits, forcing, leaving, withdrawals
-from noria.childchain.client.errors import ChildError, StillWaiting, UnknownChild
+from noria.childchain.client.errors import ChildError, OperatorFailed, StillWaiting, UnknownChild
 from noria.childchain.client.history.choice import USUAL_HISTORY, HistoryChoice
 from noria.childchain.client.holdings import Committed
 from noria.childchain.client.keepers.consent import parse_keepers_hash
 from noria.childchain.client.names import NUMBERS, KnownChild, find_child
 from noria.childchain.client.opening import open_session
-from noria.childchain.client.operator_process import run_operator
 from noria.childchain.client.payments import MAX_FEE_WEI, reach_operator, sign_payment, submit
 from noria.childchain.client.progress import Step, print_step
 from noria.childchain.client.session import BaseSession, Report
@@ -363,3 +367,61 @@ def _wei(amount: Amount) -> Wei:
 
 def _address(address: str | bytes) -> Address:
     return parse_address("0x" + address.hex() if isinstance(address, bytes) else str(address))
+
+
+# Runs ``noria child start`` in a process of its own, because a client contains no node.
+
+
+STOP_SECONDS: Final = 60.0
+"""Time for the operator to commit its last blocks."""
+
+
+@asynccontextmanager
+async def run_operator(
+    name: str, parent_url: str, key: PrivateKey, options: list[str], report: Report
+) -> AsyncIterator[int]:
+    """Start an operator, yield its child's number once it listens, and stop it on exit."""
+    # Other users can read a command line, so it contains neither the key nor the node's URL.
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-m", "noria.cli.main", "child", "start", *options, "--json"),
+        *("--private-key-file", "/dev/stdin", "--owner-pid", str(os.getpid()), "--log-level", "warning"),
+        *("--", name),
+        stdin=(key_pipe := _pipe_with(key.secret.hex())),
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        env={**os.environ, NODE_VARIABLE: parent_url},
+        start_new_session=True,
+    )
+    os.close(key_pipe)
+    assert process.stdout is not None
+    assert process.stderr is not None
+    last_line = asyncio.create_task(_relay(process.stderr, report))
+    try:
+        if not (ready := await process.stdout.readline()):
+            raise OperatorFailed(f"the operator did not start: {(await last_line).removeprefix('error: ')}")
+        yield int(json.loads(ready)["child"])
+    finally:
+        with suppress(ProcessLookupError):
+            if not process.stdout.at_eof():
+                process.terminate()
+            try:
+                await asyncio.wait_for(process.wait(), STOP_SECONDS)
+            except TimeoutError:
+                process.kill()
+        await process.wait()
+        await last_line
+
+
+def _pipe_with(text: str) -> int:
+    reader, writer = os.pipe()
+    with os.fdopen(writer, "w") as file:
+        file.write(text)
+    return reader
+
+
+async def _relay(lines: asyncio.StreamReader, report: Report) -> str:
+    text = "it ended without a message"
+    async for line in lines:
+        text = line.decode(errors="replace").rstrip()
+        report(Step(text))
+    return text

@@ -9,7 +9,7 @@ from ``--native``, ``restore`` from the backup, and the other commands from the 
 - `escrow` has ``top-up``, ``backup``, ``rescue`` and ``close``. The *escrow* is the money for the hosts.
 - `status` has the commands that look at an application, and `exec` runs a command on its state.
 - `open` shows an application through a gateway on this machine. `run` serves one here, without hosts.
-- `options`, `descriptions` and `settings` hold options and texts, and `native` those of services.
+- `options` and `descriptions` hold options and texts, and `native` those of services.
 
 Invariants:
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from contextlib import suppress
 from dataclasses import asdict
 from typing import Annotated
 from urllib.parse import quote
 
+import msgspec
 import typer
 
 from noria.account.wallet import WalletError
@@ -16,7 +18,6 @@ from noria.bindings.lost_branches import is_in_group
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
 from noria.cli.app.native import NO_SPARE, service_fields, service_rows, set_aside_rows
 from noria.cli.app.options import NameArgument
-from noria.cli.app.settings import describe_settings
 from noria.cli.shared import render
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.keys import KeyOptions
@@ -24,6 +25,7 @@ from noria.cli.shared.node_access import NodeOption, any_access, connected
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.cli.shared.render import TextTableColumn
 from noria.hosting.client.gateways import address_of
+from noria.hosting.client.kept_options import format_memory
 from noria.hosting.client.lease import UnknownApp, find_app
 from noria.hosting.client.owner import Owner
 from noria.hosting.client.rescuing import RescueClient
@@ -46,13 +48,16 @@ from noria.hosting.services.client.logs import LogFollower
 from noria.hosting.services.client.paid_time import with_kinds
 from noria.hosting.services.client.reaching import reaching
 from noria.hosting.services.client.terms import promise
+from noria.hosting.services.client.versions import ServiceVersion
 from noria.hosting.services.protocol import service_protocol
+from noria.hosting.version import Update
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount, short_amount
 from noria.primitives.errors import BadArgument, Error, OperationError
+from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line, printable
-from noria.primitives.times import format_untrusted_time
+from noria.primitives.times import format_duration, format_untrusted_time
 from noria.primitives.types import Address
 
 app = typer.Typer()
@@ -306,3 +311,59 @@ def _describe(record: App, url: str | None, found: AppStatus, service: list[tupl
     if is_native:
         lines.append(LOSS)
     return "\n".join(lines)
+
+
+async def describe_settings(
+    links: Links, app: App, update: Update | None, key: PrivateKey | None
+) -> tuple[list[tuple[str, str]], dict[str, object] | None]:
+    """Return labelled lines and JSON fields. They give the names of variables, and never their values."""
+    if update is None or update.is_static:
+        return [], None
+    if key is None or key.address != app.owner:
+        return [("settings", "only the owner sees them")], None
+    owner = Owner(links, app, key)
+    try:
+        settings = await owner.settings(await owner.folder(update.root))
+        service = await ServiceVersion.download(owner, update) if update.is_native else None
+    except Error as error:
+        return [("settings", one_line(f"unknown: {error}"))], None
+    rows = _service_rows(service) if service else [("entry", settings.entry)]
+    rows.append(("variables", ", ".join(settings.variables)))
+    fields: dict[str, object] = _service_fields(service) if service else {"entry": settings.entry}
+    fields["variables"] = list(settings.variables)
+    return [(label, one_line(text or "none")) for label, text in rows], fields
+
+
+def _service_rows(version: ServiceVersion) -> list[tuple[str, str]]:
+    settings = version.settings
+    options = version.options
+    port = str(settings.port or "the one that the server opens")
+    if options.port and not settings.port:
+        port += f"; {options.port} from the next update"
+    modules = {True: "sent", False: "not sent", None: "sent if a command runs Node"}
+    recorded = [
+        ("check", options.check or ""),
+        ("packages", ", ".join(options.packages or ()) or "only those that Noria finds"),
+        ("node_modules", modules[options.node_modules]),
+    ]
+    every = (f"{format_duration(each.seconds)}: {shlex.join(each.command)}" for each in settings.schedules)
+    return [
+        ("command", shlex.join(settings.command)),
+        ("visitors", settings.visitors),
+        ("cores", str(settings.cores)),
+        ("memory", format_memory(settings.memory_bytes)),
+        ("port", port),
+        *((label, text if version.recorded else "not recorded by its release") for label, text in recorded),
+        ("every", "; ".join(every)),
+        ("connect", ", ".join(settings.destinations)),
+    ]
+
+
+def _service_fields(version: ServiceVersion) -> dict[str, object]:
+    return {
+        **msgspec.to_builtins(version.settings),
+        "connect": version.settings.destinations,
+        "check": version.options.check,
+        "named_packages": version.options.packages,
+        "node_modules": version.options.node_modules,
+    }

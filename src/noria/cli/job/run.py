@@ -4,23 +4,54 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import typer
 
 from noria.cli.job.files import Files
-from noria.cli.job.sweep import SweepOptions
 from noria.cli.job.terms import JobTermOptions
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
 from noria.cli.run.file_options import FormatOptions
 from noria.cli.shared.command import command
 from noria.cli.shared.node_access import DeveloperOption, amount_option
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import BadArgument, OperationError
 
 BUDGET: Final = "2 NOR"
 app = typer.Typer()
+
+
+@dataclass(frozen=True, slots=True)
+class SweepOptions:
+    """How many inputs run at once, and what a failed one means for the others."""
+
+    jobs: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            help="Most calls that run at once. With --native, each replica counts.",
+            show_default="as many as fit",
+        ),
+    ] = None
+    halt: Annotated[
+        Literal["soon", "now"] | None,
+        typer.Option(
+            help="Begin no further call after the first failure. With soon, the calls that miners have got "
+            "may finish; with now, they are stopped.",
+            show_default="run all inputs",
+        ),
+    ] = None
+
+    def check(self, terms: JobTermOptions, *, counts_replicas: bool) -> None:
+        """Raise `BadArgument` if the job's terms contradict these options."""
+        if self.halt is not None and terms.audit is not None:
+            raise BadArgument(
+                "--halt would act on a failure that an audit may correct: remove one of the two"
+            )
+        if counts_replicas and self.jobs is not None and self.jobs < (terms.replicas or 1):
+            raise BadArgument(f"--jobs counts each native replica, so it must be at least {terms.replicas}")
 
 
 @command(

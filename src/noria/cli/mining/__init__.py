@@ -8,7 +8,7 @@ works for a miner, and joins it with a *ticket*. The procedures are in `noria.op
 - `miner` manages the key, the registration and the bond, and `account` selects the miner for it. It includes
   `seat` for the oracle, `ticket` for agents, and `batch`, which tries the settings for a batch system.
   `end_job` ends somebody's job on this machine.
-- `agent` lends this machine to a miner, with the options in `agent_native`.
+- `agent` lends this machine to a miner.
 
 The other files each declare the options of one thing that a machine's owner can offer or limit: `native` code
 and its outgoing `connections`, an `enclave`, the `oracle`, `hosting`, `jury` duty, agents (`fleet`), and the

@@ -7,7 +7,7 @@ is described by a file that its founders sign. The procedures are in `noria.oper
 
 - `commands` has ``up``, ``status``, ``down`` and ``logs``, which serve both a local network and a group.
   `folder` decides which of the two a command means.
-- For a local network, `launcher` forks the nodes, and `local_output` describes them.
+- For a local network, `launcher` forks the nodes.
 - `group` creates, joins and operates a group, and issues invitations. `members` admits and expels accounts.
 - `publishing` writes and signs a public network's file, and `public_use` selects such a network.
 - `rejoin` moves a machine to the other chain of a split.

@@ -4,7 +4,7 @@ A *source* names the pages to fetch, and how they give a value. A *panel* of *re
 once for a request, or regularly for a *feed*, which is a contract with a number's history. `noria.oracle`
 does the work, and this folder has its options and its output.
 
-- `new` and `new_dialogue` write a source, and `publish` stores it on the chain.
+- `new` writes a source, and `publish` stores it on the chain.
 - `ask` sends one request, and `request` says why one waits. `verify` checks or explains an answer.
 - `feed` opens a feed with the terms in `feed_options`. `listing` lists the feeds, `money` funds them, and
   `mirror` copies one to a child chain.

@@ -4,14 +4,14 @@ Every command has to parse options, find a node and a key, and print for both pe
 do each of those in one way, so that the commands stay short and behave alike.
 
 - `lazy_commands` lists a group's commands without importing them. `command` is the decorator of each one.
-  `suggestions` answers an unknown command.
-- `option_groups` expands a dataclass into options. `spellings` and `help` decide how the help shows them.
+  It also answers an unknown command.
+- `command` also expands a dataclass into options. `spellings` and `help` decide how the help shows them.
 - `output` separates the result from remarks, `render` and `checks` format tables, and `errors` prints a
   failure.
 - `node_access` connects to a node, and `paid_chain` names the chain on which a command is about to pay.
 - `keys` selects the signing account, `secrets` reads passwords and key files, and `confirmation` asks before
   a step that cannot be undone.
-- `quantities` parses durations, sizes, percentages and fuel, and `words` joins a number to its unit.
+- `quantities` parses durations, sizes, percentages and fuel, and `spellings` joins a number to its unit.
 - `node_options`, `child_options` and `server_options` declare options that several folders take.
 
 Invariants:

@@ -18,7 +18,7 @@ such a unit running.
 *receipt* for each result. `docs/reference/glossary.md` defines the other terms of that market.
 
 `option.py` opens a `ResumeSession` (`run.py`) on the locked folder (`folder.py`, `tables.py`).
-`dispatcher.py` and `maps.py` then give each call its key (`function.py`), and look it up. `reuse.py` accepts
+`dispatcher.py` then gives each call its key (`function.py`), and looks it up. `reuse.py` accepts
 a stored result if it was verified well enough (`checks.py`), can be decoded with this run's classes
 (`reader.py`, `symbols.py`), and still has its files (`outputs.py`). Any other call goes to the executor's
 backend with a `ResultRecord` (`record.py`), which saves its result. `old_keys.py` finds the calls that

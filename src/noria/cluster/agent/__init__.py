@@ -1,6 +1,6 @@
 """The agent: a process that lends its machine to a miner, and has no key, chain or open port.
 
-`service.Agent` joins the miner through a `link.MinerLink`. Each join begins a `session.AgentSession`, which
+`service.Agent` joins the miner through a `link.MinerLink`. Each join begins a `service.AgentSession`, which
 polls for orders and reports their results. Each order becomes a `task.AgentTask`, and the runner for its kind
 of work executes it: `sandbox.SandboxRunner`, or `noria.cluster.native.runner.NativeRunner`. Tasks fetch their
 files from the miner into the `store.AgentFileStore`, which checks each against its hash.

@@ -16,7 +16,7 @@ The flow of a unit:
 - `pool.FleetPool` wraps it as a `sandbox.SandboxWork`, and submits that to `service.Fleet`.
 - `attempts.AttemptSupervisor` gets a lease from `placement.PlacementQueue`, and retries after a failure.
 - `server.FleetServer` hands the order to the agent's next poll, serves its files and takes its reports. Large
-  outputs arrive in `spool.py`, and `stream.py` checks streamed ones.
+  outputs arrive in `spool.py`, and `sandbox.py` checks streamed ones.
 - `losses.LossTracker` finds out why an agent has gone, and whether the work is to blame.
 
 Invariants:

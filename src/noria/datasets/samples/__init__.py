@@ -17,7 +17,6 @@ To check a sample, `noria.datasets.sample` reads the data once, and uses these m
 - `matching` finds the values and rows that the sample has in common with the data.
 - `chance` tests whether coincidence explains them, and `copies` refuses the sample if it does not.
 - `likeness` refuses a sample that a script would have to read differently from the data.
-- `hidden` refuses the parts of a workbook in which records can hide.
 
 Two rules protect the records. Inventing repeats only shared values, apart from the form. And no drawn value
 is compared with the records or drawn again: a sample that avoided the real values would show them by its

@@ -20,9 +20,9 @@ It has an `Entry` for each request, in which `request` is the number and `questi
 
 - Both sides: `question` defines questions and answers, and `columns` checks a question against the public
   sample. `numbers` reads a column as the sample and the rules say.
-- Publishing: `fitness` refuses records that would be miscounted, with the help of `workbooks` and
-  `number_checks`. `fitness.MiscountDetector` and `number_checks.EndValues` find those that may be. `offering`
-  tells the owner what the budget means, together with the earlier ones in `budget_notes`.
+- Publishing: `fitness` refuses records that would be miscounted, with the help of `rows` and `number_checks`.
+  `fitness.MiscountDetector` and `number_checks.EndValues` find those that may be. `offering` tells the owner
+  what the budget means, together with the earlier ones in `budget_notes`.
 - Answering: `answering` admits a question, `audit` compares the spent budget with the chain, and `budget`
   records the question. `rows` then reads the records, `counting` counts them, and `noise` adds the noise.
 - The researcher's side: `margins` and `estimates` compute intervals, and `results` and `labels` present them.

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import zipfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -22,6 +23,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import IO, Final
 from unicodedata import normalize
+from xml.etree import ElementTree
 
 from noria._core import Cells
 from noria.datasets.errors import DataError
@@ -30,7 +32,6 @@ from noria.datasets.tables.delimited import LINE_MAX, PIECE, SEPARATORS
 from noria.datasets.tables.reading import COMPOUND, HEAD_BYTES, ZIP, unpacked
 from noria.datasets.tables.records import flatten
 from noria.datasets.tables.table import BLOCK_CELLS, HEAD_ROWS, MEMORY_BYTES_MAX, text_of, to_columns
-from noria.datasets.tabulation.workbooks import xls_gaps, xlsx_gaps
 from noria.primitives.decoding import encoding_of
 
 _SAVE: Final = 'save the data and the sample as "CSV UTF-8"'
@@ -250,3 +251,50 @@ def _database(path: Path, columns: Sequence[str], stack: ExitStack) -> RecordRow
 def _typed_blocks(rows: Iterator[Sequence[object]], width: int) -> Iterator[Cells]:
     while some := list(islice(rows, 1 + BLOCK_CELLS // max(width, 1))):
         yield Cells(to_columns(([plain(text_of(value)) for value in row] for row in some), width))
+
+
+# Find the cells of a workbook that show a value on the screen, but give none to a program.
+
+
+_MERGED: Final = "has merged cells, of which only the first holds the value: unmerge them, and fill each"
+_UNSAVED: Final = (
+    "has a formula without a saved value: open the workbook in a spreadsheet program, and save it"
+)
+_SHEET: Final = re.compile(r"xl/worksheets/[^/]+\.xml")
+_RECALCULATE: Final = re.compile(rb"""fullCalcOnLoad\s*=\s*["'](?:1|true)""")
+"""Libraries that cannot calculate set this flag, and some save 0 as the value of each formula."""
+
+
+def xls_gaps(stream: IO[bytes]) -> Iterator[tuple[int, str]]:
+    """Yield the last row of each merged range, with the problem."""
+    stream.seek(0)
+    for sheet in typed.open_xls(stream, with_formats=True).sheets():
+        for _, last_row, _, _ in sheet.merged_cells:
+            yield last_row, _MERGED
+
+
+def xlsx_gaps(archive: zipfile.ZipFile) -> Iterator[tuple[int, str]]:
+    """Yield the last row of each merged range and the row of each formula without a value, with the problem.
+
+    openpyxl shows neither while it streams the saved values.
+    """
+    with archive.open("xl/workbook.xml") as workbook:
+        is_stale = bool(_RECALCULATE.search(workbook.read(MEMORY_BYTES_MAX)))
+    for name in filter(_SHEET.fullmatch, archive.namelist()):
+        number = 0
+        with archive.open(name) as sheet:
+            for _, element in ElementTree.iterparse(sheet):
+                tag = element.tag.rpartition("}")[2]
+                if tag == "mergeCell":
+                    yield int(re.findall(r"\d+", element.attrib["ref"])[-1]), _MERGED
+                elif tag == "row":
+                    number = int(float(element.get("r", number + 1)))
+                    if any(is_stale or not _has_value(cell) for cell in element.iterfind("*/{*}f/..")):
+                        yield number, _UNSAVED
+                    element.clear()
+
+
+def _has_value(cell: ElementTree.Element) -> bool:
+    """Return whether a formula has a saved result, which may be the empty text."""
+    value = cell.findtext("{*}v")
+    return bool(value) or (value is not None and cell.get("t") == "str")

@@ -6,8 +6,7 @@ A *name* is only known to the machine that gave it.
 
 An import passes through these files:
 
-1. `gguf` (with `gguf_header`) or `hugging_face` (with `safetensors`, `hugging_face_tokeniser` and `rotary`)
-reads the maker's files through `files`.
+1. `gguf` or `hugging_face` (with `hugging_face_tokeniser`) reads the maker's files through `files`.
 2. `source` describes the model independently of that format, and refuses what the engine cannot run.
 3. `importer` converts the weights, once `machine` has found enough memory and disk space.
 4. `store` verifies the result with `contents`, and installs it.

@@ -4,18 +4,35 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from decimal import ROUND_HALF_EVEN, Context, Decimal, localcontext
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
-from noria.inference.models.errors import InvalidModelFile
-from noria.inference.models.files import read_json, validate
+from noria.inference.models.errors import InvalidModelFile, shown
+from noria.inference.models.files import (
+    HEADER_BYTES_MAX,
+    decode_json,
+    malformed,
+    read_json,
+    read_start,
+    truncated,
+    validate,
+)
 from noria.inference.models.hugging_face_tokeniser import read_tokeniser
-from noria.inference.models.rotary import LlamaScaling
-from noria.inference.models.safetensors import read_tensors
-from noria.inference.models.source import Count, Settings, Source, architecture_settings, refuse_operators
+from noria.inference.models.source import (
+    BLOCKS,
+    DIMENSIONS_MAX,
+    TENSORS_MAX,
+    Count,
+    Settings,
+    Source,
+    StoredTensor,
+    architecture_settings,
+    refuse_operators,
+)
 
 _GGUF_NAMES: Final = {
     "embed_tokens": "token_embd",
@@ -148,3 +165,99 @@ def _gguf_name(name: str) -> str:
         return name
     layer, role, kind = match.groups()
     return (f"blk.{layer}." if layer else "") + f"{_GGUF_NAMES.get(role, role)}.{kind}"
+
+
+# The rotary scaling of Llama 3.1 and 3.2, in decimals: a C library's last bits would change ids.
+
+
+_TURN: Final = Decimal("6.283185307179586476925286766559")
+_PAIRS_MAX: Final = 1024
+"""Bounds the work. The engine refuses such a head later."""
+
+_Bound = Annotated[float, msgspec.Meta(gt=0, le=1e12)]
+
+
+class LlamaScaling(msgspec.Struct):
+    """The parameters of the rotary type ``llama3``."""
+
+    factor: Annotated[float, msgspec.Meta(ge=1, le=1e6)]
+    low_freq_factor: _Bound
+    high_freq_factor: _Bound
+    original_max_position_embeddings: _Bound
+
+    def divisors(self, base: float, pairs: int) -> tuple[float, ...]:
+        """Return 1 for pairs that turn often in the original context, and up to `factor` for slower ones."""
+        with localcontext(Context(prec=30, rounding=ROUND_HALF_EVEN)):
+            factor, low, high, context = map(Decimal, msgspec.structs.astuple(self))
+            logarithm = Decimal(base).ln()
+            divisors = []
+            for pair in range(min(pairs, _PAIRS_MAX)):
+                turns = context / _TURN / (logarithm * pair / pairs).exp()
+                kept = 0 if turns <= low else 1 if turns >= high else (turns - low) / (high - low)
+                divisors.append(float(factor / (1 + kept * (factor - 1))))
+        return tuple(divisors)
+
+
+# List the tensors in a folder's safetensors files.
+
+
+SHARDS_MAX: Final = 64
+
+_Size = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
+
+
+class _TensorEntry(msgspec.Struct):
+    """A tensor's description in the header of a safetensors file."""
+
+    dtype: str
+    shape: Annotated[tuple[_Size, ...], msgspec.Meta(max_length=DIMENSIONS_MAX)]
+    data_offsets: tuple[_Size, _Size]
+
+
+class _ShardIndex(msgspec.Struct):
+    """The file that lists the shards of a model. It maps each tensor's name to a file's name."""
+
+    weight_map: dict[str, str]
+
+
+def read_tensors(folder: Path) -> dict[str, StoredTensor]:
+    """Return the tensors of ``model.safetensors`` or its shards, or raise `InvalidModelFile`."""
+    tensors: dict[str, StoredTensor] = {}
+    for path in _shards(folder):
+        data = read_start(path)
+        start = 8 + int.from_bytes(data[:8], "little")
+        if start > HEADER_BYTES_MAX:
+            raise malformed(path, f"its header exceeds {HEADER_BYTES_MAX >> 20} MiB")
+        if start > len(data):
+            raise truncated(path)
+        entries = decode_json(path, data[8:start], dict[str, msgspec.Raw])
+        entries.pop("__metadata__", None)
+        if len(tensors) + len(entries) > TENSORS_MAX:
+            raise malformed(path, "it declares too many tensors")
+        for name, text in entries.items():
+            if name in tensors:
+                raise malformed(path, f"{shown(name)} occurs twice")
+            entry = decode_json(path, text, _TensorEntry)
+            begin, end = entry.data_offsets
+            tensors[name] = StoredTensor(path, start + begin, entry.dtype, entry.shape)
+            if entry.dtype in BLOCKS and tensors[name].size_bytes != end - begin:
+                raise malformed(path, f"the size of {shown(name)} does not match its shape")
+    return tensors
+
+
+def _shards(folder: Path) -> list[Path]:
+    single = folder / "model.safetensors"
+    index = folder / "model.safetensors.index.json"
+    if single.exists():
+        return [single]
+    if not index.exists():
+        raise InvalidModelFile(
+            f"{folder} has no {single.name}; download that file, as Noria does not read PyTorch or ONNX files"
+        )
+    names = sorted(set(read_json(index, _ShardIndex).weight_map.values()))
+    if len(names) > SHARDS_MAX:
+        raise malformed(index, f"it names more than {SHARDS_MAX} files")
+    for name in names:
+        if not re.fullmatch(r"[\w.-]{1,200}\.safetensors", name):
+            raise malformed(index, f"'{shown(name)}' is not a safetensors file in the same folder")
+    return [folder / name for name in names]

@@ -2,7 +2,7 @@
 
 A *lock* names each package by its channel, file and hash (`locks.py`), and the machine's owner names the
 channels' servers (`channels.py`). `environments.py` follows a call's lock. The node downloads the *archives*
-as plain bytes (`archives.py`), and with them the wheels of a ``pip:`` section (`wheels.py`). A *set-up jail*
+as plain bytes (`archives.py`), and with them the wheels of a ``pip:`` section. A *set-up jail*
 without network (`setup_jail.py`) unpacks and links them, and runs their scripts, the environment's pip and
 the activation (`linker.py`). Calls then get the *prefix* read-only.
 

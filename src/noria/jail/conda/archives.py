@@ -7,6 +7,7 @@ import hashlib
 import os
 import re
 import ssl
+import sys
 import threading
 import urllib.request
 from collections.abc import Callable, Mapping
@@ -16,6 +17,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPException
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import BinaryIO, Final
 from urllib.error import HTTPError
 from urllib.parse import unquote, urlsplit
@@ -23,12 +25,14 @@ from urllib.parse import unquote, urlsplit
 from noria._core import MachineFailure
 from noria.jail.conda.locks import ANY_LINE, CondaArchive, channels_of
 from noria.jail.conda.supplier import ArchiveSupplier
-from noria.jail.conda.wheels import fetch_wheel
+from noria.jail.interpreter import describe
 from noria.jail.packages.cache import WheelCache
+from noria.jail.packages.index import PackageIndex
 from noria.jail.packages.installer import checker
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.http.retry_after import retry_after_seconds
 from noria.primitives.system.certificates import certificate_remedy, tls_context
+from noria.work.distributions import normalised
 
 ARCHIVE_BYTES_MAX: Final = 8 << 30
 SILENCE_SECONDS: Final = 60
@@ -177,3 +181,29 @@ def _request(url: str) -> urllib.request.Request:
 
 def _opener() -> urllib.request.OpenerDirector:
     return urllib.request.build_opener(urllib.request.HTTPSHandler(context=tls_context()))
+
+
+# Download the wheel of a lock's line from the index that the machine's owner has chosen.
+
+
+REMEDY: Final = (
+    "The machine's index must have the very file of the conda lock, with its SHA-256 hash: make the lock "
+    "again with that index, or list the package among conda's."
+)
+
+
+def fetch_wheel(wheel: CondaArchive, file: Path, check: Callable[[], None]) -> None:
+    """Write a wheel to `file`, or raise `MachineFailure` or `OSError`. It is neither built nor installed."""
+    name, version, *_, pythons, abis, platforms = wheel.file.removesuffix(".whl").split("-")
+    # Of a set such as py2.py3, one tag is enough to match the file.
+    python = pythons.rpartition(".")[2]
+    options = [f"--implementation={python[:2]}", f"--python-version={python[2:]}"]
+    options += [f"--abi={abi}" for abi in abis.split(".")]
+    options += [f"--platform={platform}" for platform in platforms.split(".")]
+    # The tag names the oldest Python that can read the file. The set-up jail checks the real one.
+    options.append("--ignore-requires-python")
+    line = f"{normalised(name)}=={version}"
+    index = PackageIndex(describe(Path(sys.executable)))
+    with TemporaryDirectory(dir=file.parent) as scratch:
+        [found] = index.download([line], Path(scratch), check, options, sha256=wheel.sha256, remedy=REMEDY)
+        found.rename(file)

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +21,6 @@ from noria._core import MachineFailure
 from noria.jail.conda.archives import ChannelServers, cached_archive, not_allowed
 from noria.jail.conda.channels import INSTALL_EXTRA, has_rattler, own_subdir, public_url
 from noria.jail.conda.locks import NOARCH, CondaArchive, channels_of, meets_need
-from noria.jail.conda.own_cache import own_cache
 from noria.jail.conda.setup_jail import Activation, SetUpJail, cannot_install
 from noria.jail.conda.supplier import ArchiveSupplier
 from noria.jail.machine_settings import Installer, MachineSettings
@@ -31,7 +30,10 @@ from noria.jail.packages.installer import checker
 from noria.jail.packages.tools import POLL_SECONDS
 from noria.jail.protocol.calls import Call
 from noria.jail.run import Run
+from noria.jail.watch import reserve_without_chain
+from noria.primitives.disk.file_lock import try_lock
 from noria.work.errors import NodeFault
+from noria.work.folders import CACHE_VARIABLE, cache_folder
 
 FORMAT: Final = "conda environment 1"
 """Begins the key of an environment. A release that makes them differently changes it."""
@@ -227,3 +229,37 @@ def _check_during(step: str, on_step: Callable[[str], None], check: Callable[[],
 def _variables_for(call: Call, variables: Mapping[str, str]) -> dict[str, str]:
     kept = [JAILS_OWN, FUNCTIONS_OWN] if call.python else [JAILS_OWN]
     return {name: value for name, value in variables.items() if not any(one.fullmatch(name) for one in kept)}
+
+
+# The cache in which local executors keep conda environments from one program to the next.
+
+
+FOLDERS_MAX: Final = 16
+"""A cache has one owner, so programs that run at the same time take one each."""
+BYTES_MAX: Final = 32 << 30
+_lock: Final = threading.Lock()
+
+
+def own_cache() -> WheelCache:
+    """Return the first cache that no other process has. This one keeps it until it ends."""
+    with _lock:
+        return _claimed(cache_folder() / "conda", os.getpid())
+
+
+@cache
+def _claimed(root: Path, _process: int) -> WheelCache:
+    """Claim a cache below `root`. A forked process gets its own."""
+    try:
+        root.mkdir(0o700, parents=True, exist_ok=True)
+        for number in range(FOLDERS_MAX):
+            with ExitStack() as stack:
+                claim = os.open(root / f"{number}.lock", os.O_WRONLY | os.O_CREAT, 0o600)
+                stack.callback(os.close, claim)
+                if try_lock(claim):
+                    claimed = WheelCache(root / str(number), BYTES_MAX, reserve_without_chain(root))
+                    stack.pop_all()
+                    return claimed
+    except OSError as error:
+        problem = f"conda environments cannot be kept in {root} ({error.strerror})"
+        raise MachineFailure(f"{problem}: name another folder in {CACHE_VARIABLE}") from error
+    raise MachineFailure(f"{FOLDERS_MAX} other programs use the conda environments in {root}: end one")

@@ -16,7 +16,7 @@ The flow:
 - `calls.NativeIdentity` builds the image that a function would have as an executor's first call.
 - `nodes.PickleGraph` unpickles it into inert nodes, and `images.py` takes the layout out of them.
 - `writer.CanonicalGraphWriter` hashes the nodes in an order that does not depend on the process.
-- `set_orders.py` records the orders of sets, and `script_imports.py` tells which optional packages count.
+- `set_orders.py` records the orders of sets.
 
 Invariants:
 

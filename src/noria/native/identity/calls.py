@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import copy
 import os
 import re
@@ -26,18 +27,19 @@ from noria.client.resume.identity.fingerprint import (
 from noria.client.resume.identity.plain import plain
 from noria.native.bootstrap import misses
 from noria.native.commands.packages import pinned_versions
+from noria.native.dependencies.imports import read_quietly
 from noria.native.functions import PYTHON, name_of
 from noria.native.identity.images import bytes_digest, fingerprint_of, name_of_code, value_of
-from noria.native.identity.script_imports import opening_imports
 from noria.native.image import stages
 from noria.native.image.build import ImageBuilder, ModuleImage
-from noria.native.image.origins import PicklePurpose
+from noria.native.image.origins import SCRIPT, PicklePurpose
 from noria.native.pickling import Parcel
 from noria.native.reports import CallReport
 from noria.primitives.hashes import blake3
 
 if TYPE_CHECKING:
     from noria.native.native_calls import NativeCalls
+
 
 REMEMBERED_MAX: Final = 256
 CORE_READERS: Final = frozenset({"cpu_count", "process_cpu_count", "sched_getaffinity"})
@@ -308,3 +310,23 @@ def _remember(known: dict[Hashable, Any], key: Hashable, value: object) -> None:
     if len(known) >= REMEMBERED_MAX:
         known.clear()
     known[key] = value
+
+
+def opening_imports() -> frozenset[str]:
+    """Return the top-level modules of the imports with which the script begins; none in a notebook.
+
+    Unlike `sys.modules`, they do not depend on timing, or on which calls have run.
+    """
+    text = read_quietly(SCRIPT)
+    if text is None:
+        return frozenset()
+    start = 0 if ast.get_docstring(text.tree) is None else 1
+    names: list[str] = []
+    for statement in text.tree.body[start:]:
+        if isinstance(statement, ast.Import):
+            names += [alias.name for alias in statement.names]
+        elif not isinstance(statement, ast.ImportFrom):
+            break
+        elif statement.module and not statement.level:
+            names.append(statement.module)
+    return frozenset(name.partition(".")[0] for name in names)

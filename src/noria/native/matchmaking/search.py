@@ -10,7 +10,12 @@ from typing import Final
 import msgspec
 
 from noria.bindings.access import ChainAccess
-from noria.jail.connections.destinations import InvalidDestination, check_canonical
+from noria.jail.connections.destinations import (
+    AllowList,
+    InvalidDestination,
+    check_canonical,
+    parse_destinations,
+)
 from noria.jail.protocol.calls import Call, split_input
 from noria.jail.protocol.shapes import price_lack, shape_lack, shapes_of, too_little
 from noria.jail.python_versions import how_to_add
@@ -30,7 +35,6 @@ from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import WorkUnit
-from noria.native.matchmaking.consent import consent_lack
 from noria.native.matchmaking.software import Software, software_lack
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
@@ -263,3 +267,26 @@ class NativeSearch:
         software = {command: machine.has_command} if command else {}
         self._on_answer(miner, machine, software)
         return machine
+
+
+def consent_lack(machine: NativeOffer, connect: Sequence[str]) -> str:
+    """Say which of a user's entries an offer does not allow; empty if it allows all.
+
+    Silence is no consent: an offer allows only what it repeats from the request and does not call missing.
+    """
+    if not connect:
+        return ""
+    unconfirmed = _granted(machine).missing(connect)
+    if not unconfirmed:
+        return ""
+    names = ", ".join(map(str, unconfirmed))
+    if machine.missing:
+        return f"does not allow {names} (its owner allows destinations with --native-connect)"
+    return (
+        f"has not agreed to {names} (a detached job has hired it for another list: run the script again "
+        "while the miner is online)"
+    )
+
+
+def _granted(machine: NativeOffer) -> AllowList:
+    return AllowList(parse_destinations(set(machine.connect) - set(machine.missing)))

@@ -3,5 +3,5 @@
 `tier.NativeTier` identifies functions and decodes their stored results, and `commands.py` looks up finished
 commands. `unit.ResumedUnit` links a new unit to what an earlier run has begun. It derives the unit's nonce
 from the folder and the calls, so each run finds the same attempts, checkpoint and prepaid order.
-`sent_pickles.py` lets it send the same payload too.
+`unit.py` also lets it send the same payload.
 """

@@ -1,8 +1,8 @@
 """The owner's side of ``noria job submit``: a script that runs on a member while this machine is away.
 
-`noria.native.driver` explains the terms, and has the member's side and the money.
+`noria.jail.driver` is the member's side, and `noria.native.driver` has the script's money.
 
-- `sending` submits: it reads the folder (`project`, `command`, `variables`), chooses the host (`hosts`),
+- `sending` submits: it reads the folder (`project`, `command`), chooses the host (`hosts`),
   orders the driver's call, and fills the purse. `records` remembers each script on this machine.
 - `link` asks the host. `watching` reads a script's state and log, and `collecting` brings its files home,
   where `placing` decides what becomes of each.

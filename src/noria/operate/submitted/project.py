@@ -17,25 +17,19 @@ from noria.client.files.inputs.trees import LINK_LEAVES, Tree, amount_of, scan
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
+from noria.functions.capture.analysis.variables import SET_BY_OTHERS, WITHOUT_EFFECT, WORKERS_OWN
 from noria.functions.captured import CannotTravel
+from noria.functions.preludes.call_setup import call_setup
 from noria.hosting.client.ignored import IgnoredPaths
 from noria.hosting.services.client.packages import ChosenPackages, choose_packages
 from noria.hosting.services.client.programs import ServiceCommand, ServiceCommandReader
 from noria.hosting.version import CannotHost
-from noria.jail.protocol.calls import FOLDER_BYTES_MAX
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, JAILS_VARIABLES
 from noria.native.commands.sbatch import read_request
 from noria.native.conda import option as conda_option
 from noria.native.conda.lock_files import LockedEnvironment
 from noria.native.files.mirror import mirrored_folder
 from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
-from noria.operate.submitted.snakefiles import (
-    SNAKEFILE_SUFFIXES,
-    imports_as_python,
-    rule_environments,
-    snakefiles_of,
-    starts_snakemake,
-)
-from noria.operate.submitted.variables import missed_variables, parse_variables
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
@@ -313,3 +307,89 @@ def _describe(base: Path, tree: Tree, left_out: Sequence[str]) -> list[str]:
     if hidden := sorted(name.removeprefix("./") for name in tree.hidden):
         lines.append(f"hidden files stay here: {some_names(hidden)}")
     return lines
+
+
+# What a submitted Snakemake needs: the packages that its Snakefiles import, and locks for their rules.
+
+
+SNAKEFILE_SUFFIXES: Final = ("Snakefile", "snakefile", ".smk")
+IMPORT: Final = re.compile(rb"^[ \t]*(?:from|import) (\w+)", re.MULTILINE)
+ENVIRONMENT: Final = re.compile(rb"""^[ \t]+conda:\s*["']([^"'{}\n]+\.ya?ml)["']""", re.MULTILINE)
+PIN_SUFFIX: Final = ".linux-64.pin.txt"
+
+
+def starts_snakemake(words: Sequence[str]) -> bool:
+    """Return whether a command is ``snakemake`` or ``python -m snakemake``."""
+    return words[0] == "snakemake" or tuple(words[1:3]) == ("-m", "snakemake")
+
+
+def snakefiles_of(words: Sequence[str], code: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return the project's Snakefiles if a command starts Snakemake."""
+    if not starts_snakemake(words):
+        return {}
+    return {path: text for path, text in code.items() if path.endswith(SNAKEFILE_SUFFIXES)}
+
+
+def imports_as_python(snakefiles: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return a Python file with the imports of each Snakefile, which itself is no Python."""
+    return {
+        f"{path}.py": b"".join(b"import %s\n" % name for name in IMPORT.findall(text))
+        for path, text in snakefiles.items()
+    }
+
+
+def rule_environments(words: Sequence[str], code: Mapping[str, bytes]) -> list[str]:
+    """Return the environment files that a command or its rules name literally, or their pin files."""
+    common = re.findall(r"\0--noria-conda[\0=]([^\0]+)", "\0".join(words))
+    has_own = any(word.endswith("conda") and word not in ("--conda", "--noria-conda") for word in words)
+    paths = {
+        posixpath.normpath(posixpath.join(posixpath.dirname(path), name.decode(errors="replace")))
+        for path, text in snakefiles_of(words, code).items()
+        for name in ENVIRONMENT.findall(text)
+        if has_own
+    }
+    paths.update(map(posixpath.normpath, common))
+    pins = {path: posixpath.splitext(path)[0] + PIN_SUFFIX for path in paths & code.keys()}
+    return sorted(pin if pin in code else path for path, pin in pins.items())
+
+
+# The environment variables of a submitted script: those that it gets, and those that it would miss.
+
+
+_SHELLS_OWN: Final = re.compile(r"PWD|OLDPWD|SHELL|SHLVL|HOSTNAME")
+_READS: Final = re.compile(rb"environ|getenv")
+_QUOTED: Final = re.compile(rb"""["'](\w+)["']""")
+_EXPANDED: Final = re.compile(rb"\$\{?(\w+)")
+
+
+def parse_variables(entries: Sequence[str]) -> dict[str, str]:
+    """Read the entries of ``--env``, or raise `BadArgument`. No message shows a value."""
+    variables = {}
+    for entry in entries:
+        name, equals, value = entry.partition("=")
+        if name in JAILS_VARIABLES or name.startswith("NORIA_"):
+            raise BadArgument(f"--env cannot set {name:.80}, which belongs to the script's jail: remove it")
+        if not equals and name not in os.environ:
+            raise BadArgument(f"--env names {name!r:.80}, which is not set here: export it, or add =VALUE")
+        variables[name] = value if equals else os.environ[name]
+    try:
+        call_setup(variables, None, ())
+    except InvalidOption as error:
+        raise BadArgument(error.for_flag()) from None
+    return variables
+
+
+def missed_variables(code: Mapping[str, bytes], given: Container[str]) -> list[str]:
+    """Return the variables of this process that `code` seems to read, and that are not `given`."""
+    named: set[bytes] = set()
+    for path, text in code.items():
+        if _READS.search(text):
+            named.update(_QUOTED.findall(text))
+        if not path.endswith(".py") or b"expandvars" in text:
+            named.update(_EXPANDED.findall(text))
+    harmless = WORKERS_OWN, WITHOUT_EFFECT, SET_BY_OTHERS, _SHELLS_OWN
+    return [
+        name
+        for name in sorted(map(bytes.decode, named))
+        if name in os.environ and name not in given and not any(each.fullmatch(name) for each in harmless)
+    ]

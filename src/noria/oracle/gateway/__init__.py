@@ -22,7 +22,6 @@ The files:
 - `results` calls the function within the owner's limits, through `function`, and keeps what it returns.
 - `function.describe_failure` describes the function's exceptions for the log.
 - `app` answers the members' fetches and the health check. A fetch that has to wait does so in `waiting_room`.
-- `rehearsal` is the part that runs in ``noria dev --oracle``.
 
 `noria.operate.servers.oracle_gateway` joins these parts to a node and an HTTP server.
 

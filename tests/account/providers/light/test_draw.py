@@ -7,7 +7,7 @@ import pytest
 
 from noria.bindings.market.views import read_assignments
 from noria.market.requester.assignment.connection import NotReachable
-from noria.market.requester.lifecycle.live_market import LiveMarket
+from noria.market.requester.lifecycle.client_draw import LiveMarket
 from noria.market.requester.lifecycle.tickets import TICKETS_TO_JUDGE, DrawRules, draw_tickets
 from tests.account.providers.light.world import PLAN, SESSION, in_world, jobs
 

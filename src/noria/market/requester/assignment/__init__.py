@@ -17,7 +17,7 @@ The state, without I/O:
 The I/O:
 
 - `session` dials and greets the miner through a `connection`, again after each failure.
-- `exchange` then runs the loops: `order_sender` with `folder_sender`, `result_poller` and `log_poller`.
+- `exchange` then runs the loops: its own for orders, `result_poller` and `log_poller`.
   They move their data through `noria.market.requester.transfer`.
 
 Invariants:

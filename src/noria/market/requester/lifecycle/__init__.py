@@ -9,7 +9,7 @@ A *draw* selects miners at random, by capacity. In the client's draw, each draw 
 can *adopt* it. A job *lingers* while it is parked for the user's next script. *Job recovery* is any later
 command that closes a job whose process has gone.
 
-1. `client_draw` draws the miners before the opening, by the rules in `tickets`, through `live_market`.
+1. `client_draw` draws the miners before the opening, by the rules in `tickets`.
    Otherwise the job has `named_miners`, or `draw` has the contract draw them after the opening.
 2. `job` reads the chain after each block, and finally parks or closes the job. `opening` sends its opening,
    `escrow` moves its money, and `top_ups` adds some if it has no budget. In a group, they wait in `patience`.

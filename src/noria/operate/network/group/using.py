@@ -24,11 +24,12 @@ from noria.account.providers.saved_network import (
 from noria.account.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
-from noria.client.estimates.quotes import ASKED_MAX, read_offers
+from noria.client.estimates.quotes import ASKED_MAX, QUOTE_SECONDS, Offer, read_offers
 from noria.client.job.setup import Connected
+from noria.jail.python_versions import OWN_VERSION, how_to_add
 from noria.market.requester.machine_names import machine_name
 from noria.market.sponsorship import Sponsor
-from noria.native.matchmaking.search import NativeSearch
+from noria.native.matchmaking.search import NOT_NATIVE, NativeSearch, NoNativeOffer
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
 from noria.node.group.invitation import GroupKeys, Invitation
 from noria.node.group.inviter import Inviter
@@ -37,9 +38,9 @@ from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE, read_account
 from noria.operate.network.group.folder import Member
-from noria.operate.network.group.python_fit import PythonFit, count_fitting
 from noria.operate.reports import Progress, Report
 from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Wei
 
@@ -254,3 +255,46 @@ def _save(network: GroupNetwork) -> None:
             own_sponsor=network.own_sponsor or before.own_sponsor,
         )
     )
+
+
+# Counts the miners of a group that can run the native calls of this machine's Python.
+
+
+@dataclass(frozen=True, slots=True)
+class PythonFit:
+    """How many miners have a version of Python, lack it, run no native code, or have not said which."""
+
+    version: str
+    fitting: int
+    lacking: int
+    not_native: int
+    unknown: int
+
+    def __str__(self) -> str:
+        miners = count_of(self.fitting + self.lacking + self.not_native + self.unknown, "miner")
+        text = f"Your Python {self.version} can run native calls on {self.fitting} of {miners}."
+        if self.unknown:
+            text += f" The Pythons of {count_of(self.unknown, 'miner')} are unknown."
+        if self.lacking or self.not_native:
+            text += f" If a miner lacks it, {how_to_add(self.version)}."
+        return text
+
+
+async def count_fitting(search: NativeSearch, offers: Sequence[Offer]) -> PythonFit:
+    """Ask the miners that have given a quote. One that is silent, or refuses this wallet, is unknown."""
+
+    async def kind_of(offer: Offer) -> str:
+        if offer.quote is None:
+            return "unknown"
+        with suppress(TimeoutError, ChainAccessError):
+            # It takes a connection and a request.
+            async with asyncio.timeout(2 * QUOTE_SECONDS):
+                answer = await search.offer_of(offer.terms.miner, "")
+            if not isinstance(answer, NoNativeOffer):
+                return "fitting" if OWN_VERSION in answer.pythons else "lacking"
+            if answer.reason == NOT_NATIVE:
+                return "not_native"
+        return "unknown"
+
+    kinds = await asyncio.gather(*map(kind_of, offers))
+    return PythonFit(OWN_VERSION, *map(kinds.count, ("fitting", "lacking", "not_native", "unknown")))
