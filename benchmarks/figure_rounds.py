@@ -104,7 +104,8 @@ class Rows:
         """The sides take turns on one core, workload by workload."""
         from benchmarks.compute.runtime_python import FUEL, WORKLOADS, native_run
         from noria._core import Sandbox
-        from noria.functions.captured import capture, decode_result
+        from noria.functions.captured import capture
+        from noria.functions.results.decode import decode_result
         from noria.work.folders import compiled_folder
         from noria.work.runtimes import install
 

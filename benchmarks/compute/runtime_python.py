@@ -35,7 +35,8 @@ from benchmarks.baselines.peers import CPYTHON, ROOT
 from benchmarks.report import Table, publish
 from benchmarks.runtime_workloads import WORKLOADS
 from noria._core import Program, Sandbox
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import Runtime, install
 

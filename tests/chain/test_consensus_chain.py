@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from eth_account import Account
 
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.events import CAPACITY
 from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus.validity import Accepted

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus import slashing
 from noria.consensus.certificates.alarms import Alarm, alarm_message, encode_alarm

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from noria.chain import operation_pool as operations
 from noria.chain import slasher as offences
 from noria.chain import vote_pool
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.slasher import PER_MINER_MAX, EvidencePool
 from noria.chain.validation_outcome import Ignored, ValidationOutcome
 from noria.chain.vote_pool import VOTES_MAX, VotePool

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.certificates.unit_runner import PoolRunner
 from noria.work.workers import WorkerPool
 from tests.chain.harness import GENESIS_SECONDS, PARAMETERS, PROGRAM, Network, agree, chain_of, running

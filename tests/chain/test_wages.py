@@ -9,7 +9,7 @@ import pytest
 
 from noria.bindings.market import calls
 from noria.bindings.typed_data import Domain, sign_voucher
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.certificates.drawn_batch import drawn_batch
 from noria.cli.node.chain import verification_output
 from noria.consensus.blocks import encode_block, make_block, signed

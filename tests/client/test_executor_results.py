@@ -9,7 +9,8 @@ import pytest
 
 from noria import LocalExecutor
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, UnitFailed, failure
-from noria.functions.captured import CannotTravel, RemoteError, RemoteTraceback
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.results.decode import RemoteError, RemoteTraceback
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.errors import MalformedResult
 from noria.work.guest.kinds import UnencodableValue

@@ -18,7 +18,8 @@ from noria import Executor
 from noria.client.errors import OutOfFuel
 from noria.client.job import thread, unit_queue
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt_file
-from noria.functions.captured import CannotTravel, RemoteTraceback
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.results.decode import RemoteTraceback
 from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent, NotFunded
 from noria.market.requester.journal import JobJournal

@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
 from tests.cli.command import noria, rpc

@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
 from noria.functions.preludes.file_setup import with_file_setup
+from noria.functions.results.decode import decode_result
 from noria.work.files.output import split_output
 from noria.work.folders import compiled_folder
 from noria.work.workers import ProgramSource, WorkerPool

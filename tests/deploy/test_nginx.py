@@ -11,7 +11,8 @@ import pytest
 from structlog.testing import capture_logs
 from websockets.asyncio.client import connect
 
-from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.rpc_access import RpcAccess
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.view import NodeView

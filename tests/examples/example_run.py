@@ -7,7 +7,8 @@ from examples.alignment.align import FAMILY, Protein, compare, read_family
 from examples.render.build import MODULE
 from examples.render.scene import Tile, noria
 from noria._core import Sandbox
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.runtimes import installed
 from noria.work.units.ids import blob_id
 

@@ -16,7 +16,7 @@ from noria.execution.dev.chain import DevChain
 from noria.execution.dev.mining import dev_attributes
 from noria.execution.errors import ChainStopped, TransactionNotMined
 from noria.execution.events import PendingEvent
-from noria.execution.mempool.pool import RejectedTransaction
+from noria.execution.mempool.rejections import RejectedTransaction
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount
 from noria.execution.system_contracts import block_start_calls
 from noria.primitives.concurrency.subscriptions import Subscription

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from noria.functions.capture import archive
 from noria.functions.capture.values import UnencodableValue, encode
-from noria.functions.captured import RemoteError, RemoteTraceback, capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import RemoteError, RemoteTraceback, decode_result
 from noria.work.errors import MalformedResult
 from noria.work.guest import harness
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, pack_raised

@@ -13,10 +13,10 @@ import pytest
 
 from noria._core import MachineFailure
 from noria.hosting.machine import Position, Step, Write, step
-from noria.hosting.runner import REQUEST_FUEL, App, Runner
+from noria.hosting.runner import App, Runner
 from noria.hosting.state import STATE_BYTES_MAX, state_of
 from noria.hosting.version import CHUNK_BYTES, PROGRAM, Read
-from noria.hosting.worker import derive
+from noria.hosting.worker import REQUEST_FUEL, derive
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status

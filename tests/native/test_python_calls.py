@@ -22,7 +22,8 @@ import pytest
 
 from noria import CannotTravel, Remote
 from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers
-from noria.functions.captured import RemoteError, capture
+from noria.functions.captured import capture
+from noria.functions.results.decode import RemoteError
 from noria.native.functions import NativeFunction
 from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC

@@ -4,7 +4,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
 from noria.market.requester.errors import NoMachine
 from noria.native import thread

@@ -1,7 +1,8 @@
 """What `test_folders.py` shares with other tests."""
 
-from noria.functions.captured import STANDARD, capture, decode_result
+from noria.functions.captured import STANDARD, capture
 from noria.functions.preludes.file_setup import with_file_setup
+from noria.functions.results.decode import decode_result
 from noria.work.files.output import split_output
 
 FUEL = 1 << 40

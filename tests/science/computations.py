@@ -9,7 +9,8 @@ import warnings
 from pathlib import Path
 
 from noria.functions.captured import SCIENCE as SCIENCE_MODULES
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.runtimes import SCIENCE, installed
 from tests.science.units import FUEL_LIMIT, load
 

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 
 from noria import LocalExecutor
 from noria.functions.capture.scripts import read_script
-from noria.functions.captured import SCIENCE, capture, decode_result
+from noria.functions.captured import SCIENCE, capture
 from noria.functions.preludes import patch_code
+from noria.functions.results.decode import decode_result
 from noria.functions.results.notices import SandboxWarning, without_notices
 from noria.work.guest.decoder import MalformedValue
 from noria.work.science_patches import intent, memory

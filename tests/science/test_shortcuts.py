@@ -4,9 +4,10 @@ import pytest
 
 from noria import LocalExecutor
 from noria.functions.capture.scripts import read_script
-from noria.functions.captured import SCIENCE, capture, decode_result
+from noria.functions.captured import SCIENCE, capture
 from noria.functions.preludes import shortcuts
 from noria.functions.preludes.patch_code import packed_modules
+from noria.functions.results.decode import decode_result
 from noria.work.carried.shortcut_guest import LIBRARY
 from noria.work.science_patches.intent import marks
 from tests.native.package_index import install as install

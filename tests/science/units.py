@@ -1,7 +1,8 @@
 """Run functions in units, in this process."""
 
 from noria._core import Sandbox
-from noria.functions.captured import SCIENCE, capture, decode_result
+from noria.functions.captured import SCIENCE, capture
+from noria.functions.results.decode import decode_result
 from noria.work.folders import compiled_folder
 
 FUEL_LIMIT = 1 << 43

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from noria.functions.captured import Call, capture, decode_result
+from noria.functions.captured import Call, capture
+from noria.functions.results.decode import decode_result
 from noria.work import guest
 
 START = "import sys; sys.path.insert(0, sys.argv[1]); from noria_guest.harness import main; sys.exit(main())"

@@ -36,9 +36,9 @@ from noria.client.files.spellings import are_one, real_path
 from noria.client.files.turns import TurnLine
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.random_streams import RandomStreams
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import Script, ScriptFunction
 from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
-from noria.functions.captured import CannotTravel
 from noria.functions.preludes.file_setup import with_observers
 from noria.functions.preludes.shortcuts import script_with_shortcuts
 from noria.functions.preludes.streams import HOME as STREAMS

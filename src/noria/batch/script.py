@@ -15,8 +15,13 @@ from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.functions.capture.scripts import ScriptFunction, read_script
 from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionPair, version_notes
-from noria.functions.captured import RemoteError, RemoteTraceback, decode_result
-from noria.functions.results.decode import file_advice, has_exited
+from noria.functions.results.decode import (
+    RemoteError,
+    RemoteTraceback,
+    decode_result,
+    file_advice,
+    has_exited,
+)
 from noria.work.runtimes import ensure_installed
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Status

@@ -25,7 +25,8 @@ from noria.chain.blocks.importer import BlockImporter
 from noria.chain.blocks.intake import ArrivingBlock, BlockIntake
 from noria.chain.blocks.store import BlockBody, BlockStore
 from noria.chain.blocks.tree import BlockTree, KnownBlock
-from noria.chain.certificates.checker import CertificateChecker, CheckState, receipt_id
+from noria.chain.certificates.check_queue import CheckState
+from noria.chain.certificates.checker import CertificateChecker, receipt_id
 from noria.chain.certificates.unit_runner import UnitRunner
 from noria.chain.events import ConsensusEvents, NewFinality, NewHead
 from noria.chain.head_selector import HeadSelector

@@ -28,13 +28,14 @@ from noria.client.warning_filters import CallersFilters
 from noria.functions.capture.large.repeats import repeated_values
 from noria.functions.capture.pickling_hooks import guest_text
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
-from noria.functions.captured import Call, CapturedFunction, decode_result
+from noria.functions.captured import Call, CapturedFunction
 from noria.functions.preludes.gaps import watcher_of
 from noria.functions.preludes.observers import observed
 from noria.functions.preludes.patch_code import packed_modules
 from noria.functions.preludes.prints import returning_prints
 from noria.functions.preludes.shortcuts import with_shortcuts
 from noria.functions.preludes.streams import KeyWriter, may_draw
+from noria.functions.results.decode import decode_result
 from noria.functions.results.positions import positions_finisher
 from noria.primitives.hashes import blake3
 from noria.work.errors import ArchiveTooLarge

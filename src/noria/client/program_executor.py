@@ -54,8 +54,6 @@ from noria.work.units.ids import ProgramId, blob_id
 from noria.work.units.receipts import Status
 from noria.work.workers import InputTooLarge, Outcome, WorkerPool
 
-__all__ = ["ProgramExecutor"]
-
 
 class ProgramExecutor:
     """Runs a WASI command on miners. Each input is one unit, and the program's stdout is its result.

@@ -9,10 +9,11 @@ from dataclasses import replace
 from typing import Any, Final
 
 from noria.functions.capture.large.file_writer import VALUES_BYTES_MAX
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.recipes import guest_function
 from noria.functions.capture.state.survey import CaptureOptions
 from noria.functions.capture.versions import NATIVE_CALLS, VersionReport, bundled_modules
-from noria.functions.captured import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
+from noria.functions.captured import SCIENCE, STANDARD, CapturedFunction, capture
 from noria.functions.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.carried import package_guest
 from noria.work.runtimes import Runtime, pinned

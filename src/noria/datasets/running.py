@@ -23,8 +23,8 @@ from noria.client.random_streams import RandomStreams
 from noria.datasets.errors import DataError
 from noria.datasets.scripts import BadScript, reads_clock
 from noria.functions.capture.analysis.warnings import Risk
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import ScriptError, read_script
-from noria.functions.captured import CannotTravel
 from noria.functions.preludes.file_setup import with_file_setup
 from noria.functions.results.decode import has_raised
 from noria.functions.results.notices import split_notices

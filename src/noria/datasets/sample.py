@@ -26,11 +26,9 @@ from noria.datasets.tables import typed
 from noria.datasets.tables.formats import refuse_unreadable
 from noria.datasets.tables.reading import read_tables, unpacked
 from noria.datasets.tables.table import Columns, RowBlock, StreamedTable, UnknownFormat
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.primitives.disk.files import sha256_of
 from noria.work.files.manifest import FOLDER_BYTES_MAX
-
-__all__ = ["BadSample", "check_sample", "list_files"]
 
 TEXT_BYTES_MAX: Final = 64 << 20
 """The most text of an unpacked sample, with eight bytes for each cell."""

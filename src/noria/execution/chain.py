@@ -25,9 +25,9 @@ from noria.execution.events import Events, HeadEvent, PendingEvent
 from noria.execution.hub_history import HubHistory
 from noria.execution.inclusion_waiters import InclusionWaiters, TransactionLocation
 from noria.execution.mempool.admission import Outcome, TransactionAdmission
-from noria.execution.mempool.pool import Mempool, MempoolLimits
+from noria.execution.mempool.pool import Mempool
 from noria.execution.mempool.rejections import RejectedTransaction
-from noria.execution.mempool.rules import HUB_TRANSACTION_BYTES_MAX
+from noria.execution.mempool.rules import HUB_TRANSACTION_BYTES_MAX, MempoolLimits
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import CHILDREN
 from noria.execution.writer import ChainWriter, HeadRule, StoredHeadChange

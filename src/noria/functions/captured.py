@@ -49,11 +49,10 @@ from noria.functions.capture.state.computed_names import NamedGlobals
 from noria.functions.capture.state.library_state import CHANGES_LIBRARY
 from noria.functions.capture.state.sending import unsent_of
 from noria.functions.capture.state.survey import GUEST, NO_OPTIONS, CaptureOptions
-from noria.functions.capture.versions import LibraryVersionDiffers, VersionPair
+from noria.functions.capture.versions import VersionPair
 from noria.functions.preludes.call_setup import NO_SETUP, CallSetup
 from noria.functions.preludes.groups import Calls, column_of_parts, loop_arguments, suit_packing, with_loop
 from noria.functions.preludes.patch_code import patch_steps
-from noria.functions.results.decode import RemoteError, RemoteTraceback, decode_result
 from noria.functions.results.misses import NOTHING_UNSENT, UnsentState
 from noria.functions.results.notices import SandboxWarning
 from noria.functions.results.tables import own_tables
@@ -68,22 +67,6 @@ from noria.work.guest.kinds import UnencodableValue
 from noria.work.science_guest import layout
 from noria.work.science_guest.libraries import is_library_class
 from noria.work.science_patches.intent import marks
-
-__all__ = [
-    "SCIENCE",
-    "STANDARD",
-    "Arguments",
-    "Call",
-    "CannotTravel",
-    "CapturedFunction",
-    "GuestModules",
-    "ImportNotSent",
-    "LibraryVersionDiffers",
-    "RemoteError",
-    "RemoteTraceback",
-    "capture",
-    "decode_result",
-]
 
 STANDARD: Final = GuestModules()
 """A runtime that has the standard library and nothing else."""

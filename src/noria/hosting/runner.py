@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from noria._core import MachineFailure
-from noria.hosting.state import STATE_BYTES_MAX, state_of
-from noria.hosting.worker import APPS_KEPT, PREPARE, REQUEST_FUEL, SERVE, START, START_FUEL, WARM
+from noria.hosting.state import STATE_BYTES_MAX
+from noria.hosting.worker import APPS_KEPT, PREPARE, SERVE, START, WARM
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
 from noria.work.folders import compiled_folder
@@ -24,8 +24,6 @@ from noria.work.pool.handle import WorkerSettings, start_worker
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status
 from noria.work.workers import MEMORY_BYTES
-
-__all__ = ["REQUEST_FUEL", "START_FUEL", "STATE_BYTES_MAX", "App", "Chunks", "Ran", "Runner", "state_of"]
 
 IMAGES_BYTES: Final = 1 << 30
 WALL_SECONDS: Final = 1800.0

@@ -47,8 +47,7 @@ from noria.native.image.sole_worker import SoleWorker, passing_values
 from noria.native.image.stages import LOCATORS
 from noria.native.image.zone import zone_section
 from noria.native.packed_bootstrap import packed_bootstrap
-from noria.native.pickling import CODE, Parcel, PoolFunction, too_large
-from noria.native.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
+from noria.native.pickling import CODE, PAYLOAD_BYTES_MAX, Parcel, PoolFunction, too_large
 from noria.native.reports import NO_REPORT, CallReport
 from noria.native.results import decode_output
 from noria.native.values.arguments import pickle_long_first

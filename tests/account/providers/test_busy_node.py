@@ -6,8 +6,9 @@ import pytest
 
 from noria.account.providers import node_errors, node_socket
 from noria.account.providers.endpoint import Endpoint, RpcRefused
+from noria.account.providers.node_errors import NodeUnreachable
 from noria.account.providers.node_socket import NodeSocket
-from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.rpc import server as rpc_server
 from tests.rpc.conftest import backend, chain, serve  # noqa: F401
 

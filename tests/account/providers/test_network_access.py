@@ -16,8 +16,9 @@ from websockets.asyncio.server import serve
 from noria.account.providers import network_access, rpc_access
 from noria.account.providers.local_network import NoNode, find_nodes
 from noria.account.providers.network_access import merge_nodes, watch_finality
+from noria.account.providers.node_errors import NodeUnreachable
 from noria.account.providers.node_url import DEFAULT_URL, socket_url
-from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.account.providers.rpc_access import RpcAccess
 from noria.account.providers.saved_network import NODES_MAX, GroupNetwork, save_network
 from noria.cli.shared.node_access import connected, rpc_url
 from noria.client.wasm.registry import _published

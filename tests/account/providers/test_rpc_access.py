@@ -9,9 +9,10 @@ import pytest
 from websockets.asyncio.server import serve
 
 from noria.account.providers import node_socket
+from noria.account.providers.node_errors import CallFailed, NodeUnreachable
 from noria.account.providers.node_url import InvalidUrl
-from noria.account.providers.rpc_access import CallFailed, NodeUnreachable, NotANode, RpcAccess
-from noria.bindings.access import CallReverted, ChainAccessError, TransactionRefused
+from noria.account.providers.rpc_access import RpcAccess
+from noria.bindings.access import CallReverted, ChainAccessError, NotANode, TransactionRefused
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, Hash32
 from tests.account.providers.scripted_node import HEADER, NONSENSE, SILENT, Node, Refusal

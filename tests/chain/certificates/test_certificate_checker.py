@@ -12,7 +12,8 @@ import pytest
 
 from noria._core import MachineFailure
 from noria.chain.blocks.store import BlockBody, BlockStore, BlockStoreError, StoredBlock
-from noria.chain.certificates.checker import CertificateChecker, CheckState
+from noria.chain.certificates.check_queue import CheckState
+from noria.chain.certificates.checker import CertificateChecker
 from noria.consensus.certificates.sampling import CERTAIN, least_check_chance, quick_run_milliseconds
 from noria.consensus.slots import vote_slot
 from noria.execution.spec.parameters import DEVNET, mainnet_parameters

@@ -14,7 +14,7 @@ import pytest
 
 from noria.chain.blocks.store import BlockStore, BlockStoreError, BlockStoreForeign
 from noria.chain.blocks.tree import BlockTree, KnownBlock
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.validator.duties import NOT_SYNCED, first_unsigned
 from noria.consensus.blocks import Block, decode_block

@@ -8,7 +8,8 @@ import pytest
 
 from noria._core import keccak256
 from noria.bindings.access import CallReverted
-from noria.childchain.follower.service import WATCHER_DUTIES, Follower
+from noria.childchain.follower.duties import WATCHER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.hub import calls
 from noria.childchain.hub.periods import answer_half
 from noria.childchain.hub.prices import challenge_deposit

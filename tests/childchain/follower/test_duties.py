@@ -7,7 +7,8 @@ import pytest
 
 from noria.bindings.access import CallReverted, ChainAccessError
 from noria.childchain.follower import service as following
-from noria.childchain.follower.service import LEAVER_DUTIES, OPERATOR_DUTIES, WATCHER_DUTIES, Duty, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES, OPERATOR_DUTIES, WATCHER_DUTIES, Duty
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import batch_wait, entry_wait, message_wait
 from noria.childchain.hub import calls
 from noria.childchain.hub.events import Proven, decode_event, topic_of

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from noria.account.providers.rpc_access import RpcAccess
-from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES
+from noria.childchain.follower.duties import OPERATOR_DUTIES, WATCHER_DUTIES
 from noria.childchain.hub.views import read_open_challenges
 from noria.primitives.keys import PrivateKey
 from noria.rpc import Backend, RpcConfig, RpcServer

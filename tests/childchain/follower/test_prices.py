@@ -5,7 +5,7 @@ import pytest
 from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.sending import TransactionSender
 from noria.bindings.transactions import sign_transaction
-from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES
+from noria.childchain.follower.duties import OPERATOR_DUTIES, WATCHER_DUTIES
 from noria.childchain.hub.prices import challenge_deposit
 from noria.execution.fees import DEFAULT_TIP
 from noria.primitives.keys import PrivateKey

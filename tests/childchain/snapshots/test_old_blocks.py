@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from noria.account.providers.rpc_access import CallFailed, RpcAccess
+from noria.account.providers.node_errors import CallFailed
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.portal.calls import deliver_call, send_token_call
 from noria.bindings.portal.letters import Letter
 from noria.bindings.portal.tokens import ERC20, child_address

@@ -20,7 +20,8 @@ from noria.bindings.market.views import read_job
 from noria.client.errors import OutOfFuel, OutputLimitReached
 from noria.client.job import verified
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.market.messages import KEY_MISSING, Attest, Collect, Hello, Order, Ordered, Put, Refused
 from noria.market.requester.confidential.key_custody import DELIVERIES_MAX
 from noria.market.requester.confidential.sealed_units import seal_input

@@ -12,7 +12,8 @@ from noria import FileNotSent, ProgramExecutor
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.receipt_files import verify_receipt
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.market.messages import Order, Put
 from noria.work.errors import ArchiveTooLarge
 from noria.work.runtimes import SCIENCE, installed

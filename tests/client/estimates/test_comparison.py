@@ -13,7 +13,7 @@ from noria import LocalExecutor, SandboxWarning
 from noria.client.errors import OutOfFuel
 from noria.client.estimates import comparison
 from noria.client.estimates.comparison import SampleCall, compare_calls
-from noria.functions.captured import RemoteError
+from noria.functions.results.decode import RemoteError
 from tests.client import tasks
 from tests.client.runtime import python_runtime
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from noria.client.files.executor_files import ExecutorFiles
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 
 ZARR = "hidden://.z[agm]*"
 STORE = ["store/.zgroup", "store/a/.zarray", "store/a/0"]

@@ -12,7 +12,7 @@ import pytest
 from noria import FileNotSent, LocalExecutor, MalformedResult, NativeExecutor
 from noria.client.files import renaming
 from noria.client.files.executor_files import ExecutorFiles
-from noria.functions.captured import decode_result
+from noria.functions.results.decode import decode_result
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
 from tests.native.jails import require_jail

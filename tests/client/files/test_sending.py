@@ -29,7 +29,8 @@ from noria.client.files.inputs.arguments import paths_in
 from noria.client.files.map_files import MapFiles
 from noria.client.files.renaming import CURRENT, OUTER
 from noria.functions.capture.recipes import StepRef, encode_with_refs
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.functions.results.parts import EXTENDED
 from noria.work.files.manifest import CHUNK_BYTES, FOLDER_BYTES_MAX
 from noria.work.guest.container import OUTPUT_MAGIC

@@ -16,7 +16,7 @@ from joblib import Parallel, delayed, effective_n_jobs, parallel_backend, parall
 from noria import LocalExecutor
 from noria.account.wallet import Wallet
 from noria.client.errors import OutOfFuel
-from noria.functions.captured import RemoteTraceback
+from noria.functions.results.decode import RemoteTraceback
 from noria.joblib import BackendBypassed, BlockEnded, InvalidSetting
 from noria.market.requester.errors import BudgetSpent
 from noria.primitives.types import FUEL_MAX

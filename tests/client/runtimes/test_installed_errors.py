@@ -11,7 +11,8 @@ from noria import LocalExecutor, SandboxWarning
 from noria.client.resume.identity.sources import SourceLayout, later_metadata_in, packages_in
 from noria.client.runtime_choice import RuntimeChoice
 from noria.functions.capture import packages
-from noria.functions.captured import CannotTravel, capture
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.captured import capture
 from tests.client.runtime import python_runtime
 from tests.functions.comparison.case import load
 

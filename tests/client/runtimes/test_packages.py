@@ -10,8 +10,7 @@ from noria import LocalExecutor
 from noria.client import remote
 from noria.client.runtime_choice import RuntimeChoice
 from noria.functions.capture import packages
-from noria.functions.capture.origins import Origin
-from noria.functions.captured import CannotTravel, ImportNotSent
+from noria.functions.capture.origins import CannotTravel, ImportNotSent, Origin
 from noria.functions.results.misses import NOTHING_UNSENT
 from tests.client.network_world import executor, world
 from tests.client.runtime import python_runtime

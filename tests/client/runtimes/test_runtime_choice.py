@@ -13,7 +13,8 @@ from noria.client.calls import PreparedFunction
 from noria.client.job import thread
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
-from noria.functions.captured import CannotTravel, capture
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.captured import capture
 from noria.functions.preludes.patch_code import packed_modules
 from noria.functions.results.notices import SandboxWarning
 from noria.market.messages import encode_message

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.cluster.jobqueue.commands import BatchFailure
 from noria.cluster.jobqueue.dialects import DIALECTS
-from noria.cluster.jobqueue.queue import BatchFailure
 from noria.cluster.messages import Offer
 from noria.cluster.miner.losses import LossTracker
 from noria.cluster.miner.places import FleetMember

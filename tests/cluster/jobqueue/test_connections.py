@@ -7,8 +7,8 @@ import pytest
 
 from noria.cluster.destinations import connect_features
 from noria.cluster.jobqueue import script
+from noria.cluster.jobqueue.commands import BatchFailure
 from noria.cluster.jobqueue.profiles import InvalidProfile
-from noria.cluster.jobqueue.queue import BatchFailure
 from noria.cluster.jobqueue.variables import PROXY_VARIABLE, batch_environment
 from noria.cluster.messages import Offer
 from noria.cluster.miner.work import ResourceNeed

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 
+from noria.cluster.jobqueue.commands import BatchFailure, BatchSystemSilent
 from noria.cluster.jobqueue.profiles import InvalidProfile
-from noria.cluster.jobqueue.queue import BatchFailure, BatchSystemSilent
 from noria.cluster.miner.work import ResourceNeed
 from noria.cluster.origins import ResultProvenance
 from tests.cluster.jobqueue.scaler_world import UNIT

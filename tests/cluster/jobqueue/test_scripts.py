@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.cluster.jobqueue import script
-from noria.cluster.jobqueue.commands import ScriptNotWritten
-from noria.cluster.jobqueue.dialects import DIALECTS, State
-from noria.cluster.jobqueue.queue import BatchFailure, BatchQueue, BatchSystemSilent, QueueEntry, clusters_of
+from noria.cluster.jobqueue.commands import BatchFailure, BatchSystemSilent, ScriptNotWritten
+from noria.cluster.jobqueue.dialects import DIALECTS, QueueEntry, State
+from noria.cluster.jobqueue.queue import BatchQueue, clusters_of
 from tests.cluster.jobqueue.tables import GPUS, profile
 
 ECHO = ["printf", r"%s\n"]

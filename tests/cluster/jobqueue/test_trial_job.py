@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.cluster.jobqueue.commands import ScriptNotWritten
+from noria.cluster.jobqueue.commands import BatchFailure, BatchSystemSilent, ScriptNotWritten
+from noria.cluster.jobqueue.dialects import QueueEntry
 from noria.cluster.jobqueue.jobs import BatchJobTracker
-from noria.cluster.jobqueue.queue import BatchFailure, BatchSystemSilent, QueueEntry
 from noria.cluster.miner.snapshot import FleetStatus
 from noria.cluster.tickets import TicketStore
 from noria.operate.miner.jobqueue import batch_trial

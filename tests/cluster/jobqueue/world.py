@@ -2,7 +2,8 @@
 
 from types import SimpleNamespace
 
-from noria.cluster.jobqueue.queue import BatchSystemSilent, QueueEntry
+from noria.cluster.jobqueue.commands import BatchSystemSilent
+from noria.cluster.jobqueue.dialects import QueueEntry
 from noria.cluster.jobqueue.scaler import ANSWER_SECONDS, Scaler
 from noria.cluster.messages import Offer
 from noria.cluster.miner.snapshot import WaitingWork

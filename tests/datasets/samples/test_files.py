@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from noria.datasets import sample
-from noria.datasets.errors import DataError
-from noria.datasets.sample import BadSample, check_sample
+from noria.datasets.errors import BadSample, DataError
+from noria.datasets.sample import check_sample
 from noria.datasets.samples import excerpt
 from tests.datasets.samples.wards import to_workbook
 

@@ -6,7 +6,9 @@ import msgspec
 import pytest
 
 from noria._core import Transaction
-from noria.execution.mempool.pool import Mempool, MempoolLimits, RejectedTransaction
+from noria.execution.mempool.pool import Mempool
+from noria.execution.mempool.rejections import RejectedTransaction
+from noria.execution.mempool.rules import MempoolLimits
 from tests.execution.pool_transactions import CHAIN_ID, GWEI, RICH, account, transaction
 from tests.growth import NEARLY_LINEAR, Stopwatch, growth
 

@@ -10,7 +10,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from noria._core import Transaction
-from noria.execution.mempool.pool import Mempool, MempoolLimits, RejectedTransaction
+from noria.execution.mempool.pool import Mempool
+from noria.execution.mempool.rejections import RejectedTransaction
+from noria.execution.mempool.rules import MempoolLimits
 from tests.cases import CASES
 from tests.execution.pool_transactions import CHAIN_ID, account, transaction
 

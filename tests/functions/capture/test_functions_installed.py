@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from noria.functions.capture import origins, source
-from noria.functions.captured import CannotTravel, ImportNotSent, capture
+from noria.functions.capture.origins import CannotTravel, ImportNotSent
+from noria.functions.captured import capture
 from tests.functions.comparison.case import importable, load
 from tests.work.guest_process import Guest
 

@@ -15,8 +15,9 @@ import msgspec
 import pytest
 
 from noria import _core
+from noria.functions.capture.origins import CannotTravel, GuestModules
 from noria.functions.capture.values import UnencodableValue
-from noria.functions.captured import CannotTravel, GuestModules, capture
+from noria.functions.captured import capture
 from noria.primitives import hashes
 from noria.work.errors import ArchiveTooLarge
 from tests.functions.functions_project import units

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from noria.functions.capture import aliases
-from noria.functions.captured import CannotTravel, capture
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.captured import capture
 from tests.functions.comparison.case import load
 from tests.work.guest_process import Guest
 

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.functions.capture.values import encode
-from noria.functions.captured import RemoteError, RemoteTraceback, capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import RemoteError, RemoteTraceback, decode_result
 from noria.work.guest.container import Raised, pack_raised
 from tests.functions.functions_project import tangled
 from tests.work.guest_process import Guest
@@ -35,7 +36,8 @@ def test_classes_are_sent_whichever_is_met_first(order: list[str]) -> None:
 SCRIPT = """
 import enum, subprocess, sys
 from dataclasses import dataclass
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 
 START = "import sys; sys.path.insert(0, sys.argv[1]); from noria_guest.harness import main; sys.exit(main())"
 K = 3

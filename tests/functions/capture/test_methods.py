@@ -5,7 +5,8 @@ import copyreg
 import pytest
 
 from noria.functions.capture.classes import methods
-from noria.functions.captured import CannotTravel, capture
+from noria.functions.capture.origins import CannotTravel
+from noria.functions.captured import capture
 from tests.functions.comparison.case import load
 
 SURVEY = """

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.functions.capture.scripts import MODULES_MAX, SOURCE_BYTES_MAX, ScriptError, read_script
-from noria.functions.captured import RemoteError, RemoteTraceback, decode_result
+from noria.functions.results.decode import RemoteError, RemoteTraceback, decode_result
 from tests.work.guest_process import Guest
 
 

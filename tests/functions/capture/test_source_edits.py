@@ -20,7 +20,8 @@ import pytest
 
 from noria.functions.capture.analysis.edits import SHARED, edited
 from noria.functions.capture.scripts import read_script
-from noria.functions.captured import SCIENCE, capture, decode_result
+from noria.functions.captured import SCIENCE, capture
+from noria.functions.results.decode import decode_result
 from noria.functions.results.notices import SandboxWarning
 from noria.work.science_patches.intent import marks
 from tests.cases import CASES

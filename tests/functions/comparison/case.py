@@ -13,7 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from noria.functions.captured import RemoteTraceback
+from noria.functions.results.decode import RemoteTraceback
 from noria.work.guest.kinds import UnencodableValue
 from tests.functions.comparison.description import Description, described
 

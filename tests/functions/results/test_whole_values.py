@@ -19,11 +19,12 @@ from dateutil import parser
 
 from noria import LocalExecutor
 from noria.functions.capture.analysis.error_numbers import exposes_errno
-from noria.functions.capture.origins import blame
+from noria.functions.capture.origins import CannotTravel, blame
 from noria.functions.capture.scripts import read_script
-from noria.functions.captured import CannotTravel, capture, decode_result
+from noria.functions.captured import capture
 from noria.functions.preludes.results_text import results_text
 from noria.functions.preludes.streams import may_draw
+from noria.functions.results.decode import decode_result
 from noria.functions.results.notices import SandboxWarning
 from noria.functions.results.parts import EXTENDED, decode_any
 from noria.work.guest.decoder import MalformedValue

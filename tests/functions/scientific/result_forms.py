@@ -1,6 +1,6 @@
 """What `test_hostile_results.py` shares with other tests."""
 
-from noria.functions.captured import decode_result
+from noria.functions.results.decode import decode_result
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import Encoder
 from noria.work.science_guest import codec

@@ -13,9 +13,10 @@ from scipy import sparse
 from sklearn.preprocessing import StandardScaler
 
 from noria.functions.capture.archive import MalformedArchive, parse
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import read_script
 from noria.functions.capture.values import UnencodableValue
-from noria.functions.captured import CannotTravel, capture
+from noria.functions.captured import capture
 from noria.functions.preludes.patch_code import packed_modules
 from noria.work.errors import ArchiveTooLarge
 

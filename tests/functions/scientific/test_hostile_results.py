@@ -11,7 +11,8 @@ import pytest
 from sklearn.svm import SVC
 
 from noria.functions.capture.values import UnencodableValue, encode
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC
 from tests.cases import CASES

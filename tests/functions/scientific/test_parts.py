@@ -16,8 +16,9 @@ from dateutil import parser, relativedelta, tz
 from PIL import Image
 
 from noria import LocalExecutor
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.values import UnencodableValue
-from noria.functions.captured import SCIENCE, CannotTravel, capture
+from noria.functions.captured import SCIENCE, capture
 from noria.work.errors import MalformedResult
 from noria.work.science_forms import PartNotSent, form_of
 from tests.functions.scientific.result_forms import HUGE, Form, item, result

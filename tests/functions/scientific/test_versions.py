@@ -24,7 +24,8 @@ from noria.functions.capture import versions
 from noria.functions.capture.origins import science_packages
 from noria.functions.capture.recipes import guest_function
 from noria.functions.capture.scripts import read_script
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.oracle.computations.authoring import function_source
 from noria.work.carried import checks_guest
 from noria.work.frequency_names import with_present_name

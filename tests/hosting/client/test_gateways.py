@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.account.providers.rpc_access import NodeUnreachable
+from noria.account.providers.node_errors import NodeUnreachable
 from noria.hosting.client import gateways
 
 LOCAL = "http://{name}.localhost:8088"

@@ -16,7 +16,7 @@ from noria.client.files.hub.cache import LIBRARY_VARIABLES
 from noria.client.files.inputs import snapshot
 from noria.client.files.inputs.trees import amount_of, scan
 from noria.functions.capture.analysis.libraries import is_without_state
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.native import local
 from tests.cli.command import noria
 from tests.native.hub.hub_cache import FIRST, SECOND, SENT, TINY, download, empty_cache, load, write  # noqa: F401

@@ -10,7 +10,7 @@ import pytest
 from noria import NativeExecutor
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.hub.advice import SHOWN_MAX, torch_advice
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from tests.native.hub.hub_cache import empty_cache, write  # noqa: F401
 from tests.native.jails import require_jail
 

@@ -15,7 +15,7 @@ from noria.client.files.delivery import outputs as delivery
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.outside import OutsideNames
 from noria.client.files.views import ViewFiles
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.jail.declared import APPENDIX, LISTING
 from noria.jail.protocol.calls import Call, InvalidCall, pack_header
 from noria.market.requester.lifecycle.warnings import MachineTrouble

@@ -15,7 +15,8 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.hub import calls
 from noria.childchain.replica.chain import Replica
 from noria.execution import hub_history

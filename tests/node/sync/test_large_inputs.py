@@ -16,7 +16,7 @@ import pytest
 
 from noria.chain.blocks import import_queue
 from noria.chain.blocks.import_queue import ReceivedBlock
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.certificates.verify_budget import VerifyBudget
 from noria.chain.validation_outcome import Ignored
 from noria.consensus.blocks import Block, encode_block, make_block, signed

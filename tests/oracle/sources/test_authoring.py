@@ -13,7 +13,9 @@ from statistics import mean as average
 import pytest
 
 from noria import Source
-from noria.oracle.client.source import InvalidArguments, InvalidSource, SourceFailed, SourceWarning
+from noria.oracle.client.source import SourceWarning
+from noria.oracle.sources.document import InvalidArguments, InvalidSource
+from noria.oracle.sources.trial import SourceFailed
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
 from tests.client.runtime import python_runtime
 from tests.oracle.https import HttpsServer

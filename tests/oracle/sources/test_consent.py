@@ -10,9 +10,10 @@ import pytest
 
 from noria import Source
 from noria.cli.oracle.loading import load_source
-from noria.oracle.client.source import InvalidSource, SourceWarning
+from noria.oracle.client.source import SourceWarning
 from noria.oracle.sources.checks import averaged
 from noria.oracle.sources.clock import frozen_clock
+from noria.oracle.sources.document import InvalidSource
 from noria.oracle.sources.trial import exposed_secrets, outside_calls
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
 from tests.client.runtime import python_runtime

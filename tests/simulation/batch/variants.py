@@ -2,8 +2,9 @@
 
 from noria.cluster import tickets
 from noria.cluster.jobqueue import jobs
+from noria.cluster.jobqueue.commands import BatchFailure
 from noria.cluster.jobqueue.jobs import BatchJobRecord, BatchJobTracker
-from noria.cluster.jobqueue.queue import BatchFailure, BatchQueue
+from noria.cluster.jobqueue.queue import BatchQueue
 from noria.cluster.jobqueue.scaler import Scaler
 from noria.cluster.miner.losses import LossTracker
 from tests.simulation.agents.variants import a_result_is_ordered_again, results_go_to_the_oldest_lease

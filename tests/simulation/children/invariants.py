@@ -2,7 +2,7 @@
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.transactions import sign_transaction
-from noria.childchain.follower.service import LEAVER_DUTIES
+from noria.childchain.follower.duties import LEAVER_DUTIES
 from noria.childchain.hub import calls, events, views
 from noria.childchain.replica.chain import Replica
 from noria.execution.spec.chain_spec import DEV_BALANCE

@@ -6,7 +6,8 @@ from dataclasses import dataclass, replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.unblocking_sender import parent_sender
-from noria.childchain.follower.service import WATCHER_DUTIES, Follower
+from noria.childchain.follower.duties import WATCHER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.hub import calls, periods
 from noria.childchain.replica.chain import Replica
 from noria.execution.spec.chain_spec import GenesisAccount

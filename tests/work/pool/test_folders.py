@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.files.manifest import EMPTY_FOLDER, folder_program
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource

@@ -10,7 +10,8 @@ import pytest
 
 from noria._core import Outcome, Program, Sandbox
 from noria.functions.capture.origins import GuestModules
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import Runtime
 from tests.client.runtime import python_runtime

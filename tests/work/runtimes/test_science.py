@@ -6,7 +6,8 @@ import pytest
 from PIL import Image
 
 from noria._core import Sandbox
-from noria.functions.captured import capture, decode_result
+from noria.functions.captured import capture
+from noria.functions.results.decode import decode_result
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import SCIENCE, pinned
 from tests.work import library_calls, science_calls

@@ -22,7 +22,8 @@ from noria.account.providers.local_network import (
     find_networks,
     local_networks,
 )
-from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.rpc_access import RpcAccess
 from noria.account.providers.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
 from noria.bindings.access import ChainAccessError, TrailingAccess
 from noria.primitives.releases import release_problem

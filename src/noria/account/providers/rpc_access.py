@@ -45,8 +45,6 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import HASH_BYTES, Address, Hash32, Wei
 from noria.primitives.voice import LOGGER
 
-__all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess"]
-
 CONNECT_SECONDS: Final = 10.0
 PING_SECONDS: Final = 20.0
 FAILOVER_PING_SECONDS: Final = 3.0

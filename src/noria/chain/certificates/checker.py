@@ -43,8 +43,6 @@ from noria.work.pool.fresh_worker import CANNOT_RUN
 from noria.work.units.ids import blob_id
 from noria.work.workers import Outcome, PoolClosed, QueueFull
 
-__all__ = ["PENDING", "CertificateChecker", "CheckState", "confirms", "receipt_id", "refutation"]
-
 STATES_MAX: Final = 65_536
 """Maximum number of blocks whose state the checker reports. No check depends on this record."""
 _LOCAL_FAULTS: Final = (*CANNOT_RUN, QueueFull, PoolClosed, InputMissing, StorageFault)

@@ -16,7 +16,8 @@ from noria.childchain.client.names import NUMBERS
 from noria.childchain.client.payments import reach_operator
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import BaseSession, Session
-from noria.childchain.follower.service import LEAVER_DUTIES, Duty, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES, Duty
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait, message_wait
 from noria.childchain.hub.calls import claim_call
 from noria.childchain.hub.periods import window_end

@@ -10,7 +10,8 @@ from noria.childchain.client.keepers.hearing import hear_keepers
 from noria.childchain.client.progress import Step
 from noria.childchain.client.recipients import check_child_recipient
 from noria.childchain.client.session import BaseSession, Session, final_child
-from noria.childchain.follower.service import Duty, Follower
+from noria.childchain.follower.duties import Duty
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import deposit_call
 from noria.childchain.hub.keepers import Roster

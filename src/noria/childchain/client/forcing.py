@@ -12,7 +12,8 @@ from noria.childchain.client.errors import ChildError, LeftOut, NoRoom, OutcomeU
 from noria.childchain.client.holdings import Committed, Forced, Holdings
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait, entry_wait
 from noria.childchain.genesis import gateway_target, wrong_chain_problem, wrong_target_problem
 from noria.childchain.hub.calls import deposit_call, force_call, halt_call

@@ -19,7 +19,8 @@ from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import read_tokens
 from noria.childchain.client.withdrawals import SEND_GAS
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import send_call
 from noria.childchain.hub.periods import answer_end

@@ -19,7 +19,8 @@ from noria.childchain.client.history.old_withdrawals import read_all
 from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
-from noria.childchain.follower.service import HESITATION_SECONDS_MAX, HESITATION_SHARE, Duty, Follower
+from noria.childchain.follower.duties import Duty
+from noria.childchain.follower.service import HESITATION_SECONDS_MAX, HESITATION_SHARE, Follower
 from noria.childchain.follower.waits import KEEPERS_STEP, Wait, describe_missing, removal_wait
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.hub.limits import Limits

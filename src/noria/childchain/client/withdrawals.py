@@ -25,7 +25,8 @@ from noria.childchain.client.recipients import (
     is_contract,
 )
 from noria.childchain.client.session import BaseSession, Session, final_child
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import send_call
 from noria.childchain.hub.views import is_kept

@@ -16,15 +16,13 @@ from noria.bindings.access import CallReverted, ChainAccessError
 from noria.bindings.sending import TransactionSender
 from noria.childchain.follower import duties as due
 from noria.childchain.follower.calls import HubCaller
-from noria.childchain.follower.duties import LEAVER_DUTIES, OPERATOR_DUTIES, WATCHER_DUTIES, Action, Duty
+from noria.childchain.follower.duties import Action, Duty
 from noria.childchain.follower.missing import removal
 from noria.childchain.hub.periods import Deadline, answer_end
 from noria.childchain.messages import Batch
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.checks import Fault
 from noria.primitives.concurrency.background import stop_tasks
-
-__all__ = ["LEAVER_DUTIES", "OPERATOR_DUTIES", "WATCHER_DUTIES", "Duty", "Follower"]
 
 IN_FLIGHT_MAX: Final = 16
 """Most transactions in flight for each duty, so that a flood of proofs never holds up a challenge."""

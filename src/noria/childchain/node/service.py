@@ -18,8 +18,9 @@ from noria._core import Header
 from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.directory import Directory, nodes_of
+from noria.childchain.follower.duties import OPERATOR_DUTIES, WATCHER_DUTIES, Duty
 from noria.childchain.follower.missing import describe_deadline
-from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES, Duty, Follower
+from noria.childchain.follower.service import Follower
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.keepers.keeper import Keeper
 from noria.childchain.node.upstream import OperatorRpc, Upstream

@@ -17,7 +17,9 @@ from noria.childchain.operator.policy import GAS_PER_BYTE
 from noria.childchain.rules import BASE_FEE_WEI, MAX_TRANSACTION_BYTES, MAX_WORK
 from noria.execution.chain import TRANSFER_GAS, ExecutionChain
 from noria.execution.mempool.intrinsic import least_gas_used
-from noria.execution.mempool.pool import Mempool, MempoolLimits, RejectedTransaction
+from noria.execution.mempool.pool import Mempool
+from noria.execution.mempool.rejections import RejectedTransaction
+from noria.execution.mempool.rules import MempoolLimits
 from noria.execution.writer import StoredHeadChange
 from noria.primitives import rlp
 

@@ -9,7 +9,8 @@ from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccessError
 from noria.bindings.sending import TransactionReverted, TransactionSender
-from noria.childchain.follower.service import LEAVER_DUTIES, Duty, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES, Duty
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait, batch_wait, describe_missing, entry_wait
 from noria.childchain.hub.calls import collect_call, halt_call, take_call
 from noria.childchain.hub.views import read_child, read_owed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.results.doubts import CastsDoubt
 from noria.primitives.errors import Error
 

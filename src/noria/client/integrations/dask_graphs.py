@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final
 
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 
 METHOD: Final = "dataframe.shuffle.method"
 DISK_STORE: Final = re.compile(rb"maybe_buffered_partd|partd\.(?:encode|file)|s\x05partds")

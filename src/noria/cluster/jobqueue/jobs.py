@@ -24,9 +24,10 @@ import structlog
 
 from noria.cluster.jobqueue import script
 from noria.cluster.jobqueue.causes import cause_of_loss
+from noria.cluster.jobqueue.commands import BatchFailure
 from noria.cluster.jobqueue.dialects import STARTED, QueueEntry, State
 from noria.cluster.jobqueue.profiles import Profile, check_folder
-from noria.cluster.jobqueue.queue import BatchFailure, BatchQueue, clusters_of
+from noria.cluster.jobqueue.queue import BatchQueue, clusters_of
 from noria.cluster.jobqueue.records import BatchJobRecord, entries_of, read_jobs
 from noria.cluster.miner.snapshot import AgentState, FleetStatus
 from noria.cluster.tickets import TicketStore, write_ticket

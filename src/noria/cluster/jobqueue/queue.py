@@ -17,23 +17,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.cluster.jobqueue.commands import BatchFailure, BatchSystemSilent, CommandRunner, ScriptNotWritten
-from noria.cluster.jobqueue.dialects import DIALECTS, JOB_ID, QueueEntry, State
+from noria.cluster.jobqueue.dialects import DIALECTS, JOB_ID, QueueEntry
 from noria.cluster.jobqueue.options import request_of
 from noria.cluster.jobqueue.profiles import Profile
 from noria.cluster.jobqueue.script import directives
 from noria.cluster.jobqueue.systems import SYSTEMS
 from noria.cluster.jobqueue.variables import batch_environment
 from noria.primitives.text import one_line
-
-__all__ = [
-    "JOB_NAME",
-    "BatchFailure",
-    "BatchQueue",
-    "BatchSystemSilent",
-    "QueueEntry",
-    "State",
-    "clusters_of",
-]
 
 JOB_NAME: Final = r"noria-[0-9a-f]{12}"
 """The pattern of a job's name, which ends with the id of its ticket."""

@@ -15,9 +15,10 @@ from typing import Final
 import structlog
 
 from noria.cluster.jobqueue.causes import cause_of_loss
+from noria.cluster.jobqueue.commands import BatchFailure
 from noria.cluster.jobqueue.jobs import PAUSE_SECONDS, BatchJobTracker
 from noria.cluster.jobqueue.profiles import JAILLESS_MAX, InvalidProfile, Profile
-from noria.cluster.jobqueue.queue import BatchFailure, BatchQueue
+from noria.cluster.jobqueue.queue import BatchQueue
 from noria.cluster.jobqueue.systems import SYSTEMS
 from noria.cluster.messages import SANDBOX, Offer
 from noria.cluster.miner.losses import Cause

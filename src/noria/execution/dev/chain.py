@@ -18,7 +18,7 @@ from noria.execution.dev.clock import DevClock, checked_timestamp
 from noria.execution.dev.mining import Automine, IntervalMining
 from noria.execution.dev.rules import DevRules
 from noria.execution.dev.writer import BlockSettings, DevWriter
-from noria.execution.mempool.pool import MempoolLimits
+from noria.execution.mempool.rules import MempoolLimits
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.writer import StoredHeadChange
 

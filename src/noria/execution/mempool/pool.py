@@ -25,8 +25,6 @@ from noria.execution.mempool.rules import (
 from noria.execution.mempool.sender_queue import Entry, SenderQueue
 from noria.primitives.hexes import format_data
 
-__all__ = ["Departure", "Mempool", "MempoolLimits", "RejectedTransaction"]
-
 
 class Mempool:
     """Pending transactions of all senders.

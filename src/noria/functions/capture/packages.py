@@ -19,8 +19,14 @@ from typing import Final
 from packaging.requirements import Requirement
 
 from noria.functions.capture.archive import MAX_FUNCTION_BYTES
-from noria.functions.capture.origins import attribute_of, is_own_package
-from noria.functions.captured import SCIENCE, CannotTravel, GuestModules, ImportNotSent
+from noria.functions.capture.origins import (
+    CannotTravel,
+    GuestModules,
+    ImportNotSent,
+    attribute_of,
+    is_own_package,
+)
+from noria.functions.captured import SCIENCE
 from noria.functions.package_metadata import (
     editable_owners,
     installed_plugins,

@@ -73,7 +73,8 @@ def _installer() -> bytes:
 def compiled(name: str) -> bytes:
     """Compile a module in the ``python`` runtime, which has the same interpreter as the scientific one."""
     from noria._core import Sandbox
-    from noria.functions.captured import capture, decode_result
+    from noria.functions.captured import capture
+    from noria.functions.results.decode import decode_result
     from noria.work.folders import compiled_folder
     from noria.work.runtimes import ensure_installed
 

@@ -31,8 +31,6 @@ from noria.work.guest.kinds import UnencodableValue
 from noria.work.reports import split_report
 from noria.work.science_guest.libraries import LIBRARIES
 
-__all__ = ["RemoteError", "RemoteTraceback", "decode_result"]
-
 NONE: Final[Mapping[str, type]] = {}
 OS_ERROR_MODULES: Final = frozenset({"gzip", "shutil", "urllib.error"})
 """The modules that are imported for their subclasses of `OSError`, so that `except OSError` catches them."""

@@ -25,7 +25,7 @@ from noria.bindings.typed_data import signer_of
 from noria.hosting.client.commands import obeying
 from noria.hosting.heads import Certificate
 from noria.hosting.hub.views import App
-from noria.hosting.runner import STATE_BYTES_MAX
+from noria.hosting.state import STATE_BYTES_MAX
 from noria.hosting.version import OWNER, VERSION_BYTES_MAX, Update
 from noria.primitives.disk.files import atomic_file
 from noria.primitives.errors import Error

@@ -13,7 +13,7 @@ import msgspec
 
 from noria.client.files.inputs.hashing import refuse_keys
 from noria.client.files.inputs.trees import LINK_LEAVES, TOO_MANY_FILES, scan
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup

@@ -44,11 +44,12 @@ from noria.hosting.messages import (
     decode,
     encode,
 )
-from noria.hosting.runner import REQUEST_FUEL, START_FUEL, Runner
+from noria.hosting.runner import Runner
 from noria.hosting.snapshots import ServiceSnapshot
 from noria.hosting.start_ups import START_SECONDS, TOO_SLOW
 from noria.hosting.state import state_of
 from noria.hosting.version import InvalidVersion, Update
+from noria.hosting.worker import REQUEST_FUEL, START_FUEL
 from noria.network.errors import TransportError
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.hashes import blake3

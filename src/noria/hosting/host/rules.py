@@ -19,7 +19,7 @@ from noria.hosting.host.backlog import Backlog
 from noria.hosting.host.entries import admits, child, is_empty
 from noria.hosting.host.events import Entry, Finished, Note, Record, Timing
 from noria.hosting.host.reads import PendingReads
-from noria.hosting.host.standing import BEATS_PER_SILENCE, MemberState
+from noria.hosting.host.standing import MemberState
 from noria.hosting.host.terms import TermChanges, offers
 from noria.hosting.host.third_seat import ThirdSeat
 from noria.hosting.start_ups import START_PATIENCES
@@ -27,8 +27,6 @@ from noria.hosting.travel import travel_seconds
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
-
-__all__ = ["BEATS_PER_SILENCE", "SKEW_SECONDS", "Member"]
 
 SKEW_SECONDS: Final = 30
 LAG_SECONDS_MAX: Final = 3_600

@@ -6,7 +6,7 @@ import asyncio
 
 from noria.inference.gateway.completion import Completion
 from noria.inference.gateway.errors import ApiError
-from noria.inference.structured.form import Delta
+from noria.inference.structured.reader import Delta
 
 Part = tuple[int, Delta | None]
 """A choice's index, and more of its answer or None at its end."""

@@ -17,7 +17,8 @@ from noria.inference.gateway.settings import CheckMode
 from noria.inference.gateway.standing_job import StandingJob, can_run
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
 from noria.inference.structured.errors import InvalidAnswer
-from noria.inference.structured.form import AnswerForm, Delta
+from noria.inference.structured.form import AnswerForm
+from noria.inference.structured.reader import Delta
 from noria.market.requester.errors import JobClosed, JobError, MinerLost, NoMiners, UnitCancelled
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Address

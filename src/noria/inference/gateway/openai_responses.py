@@ -12,7 +12,7 @@ from noria.inference.gateway.choices import Choices, Part
 from noria.inference.gateway.completion import Completion
 from noria.inference.gateway.errors import ApiError
 from noria.inference.gateway.openai_requests import Order
-from noria.inference.structured.form import Delta
+from noria.inference.structured.reader import Delta
 from noria.primitives.addresses import checksum_address
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from noria.inference.engine.automaton import END, MARKER, Automaton
 from noria.inference.engine.chat import CallStyle, Tool
 from noria.inference.engine.errors import InvalidRequest
-from noria.inference.structured.reader import BLANKS, THOUGHT_END, THOUGHT_START, Delta, Reader, call_tag
+from noria.inference.structured.reader import BLANKS, THOUGHT_END, THOUGHT_START, Reader, call_tag
 from noria.inference.structured.runs import with_bounded_digits, without_dead_ends
 from noria.inference.structured.schema import VALIDATION_SECONDS, Schema
 from noria.inference.structured.terms import (
@@ -27,8 +27,6 @@ from noria.inference.structured.terms import (
     repeat,
 )
 from noria.inference.structured.values import ANY, ANY_OBJECT, COLON, DETAILS, Detail, Values
-
-__all__ = ["AnswerForm", "Delta", "Reader"]
 
 TOOLS_MAX: Final = 128
 NAME_BYTES_MAX: Final = 128

@@ -20,7 +20,7 @@ from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNT
 from noria.execution.dev.chain import DevChain
 from noria.execution.dev.contracts import well_known_accounts, well_known_contracts
 from noria.execution.dev.rules import DevRules
-from noria.execution.mempool.pool import MempoolLimits
+from noria.execution.mempool.rules import MempoolLimits
 from noria.execution.spec.chain_spec import DEV_BALANCE, MIN_GAS_LIMIT, ChainSpec, GenesisAccount, dev_spec
 from noria.execution.spec.forks import ENCLAVES, FORKS_AT_GENESIS, HARDFORKS, PARENT_GAS_LIMIT_MIN
 from noria.execution.spec.hub_parameters import LOCAL_HUB, MAIN_HUB, HubParameters

@@ -15,7 +15,7 @@ import psutil
 
 from noria.bindings.market.events import address_topic
 from noria.bindings.market.views import read_floor_price, read_miner_terms
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.execution.contract import JobMarket
 from noria.execution.system_contracts import JOB_MARKET

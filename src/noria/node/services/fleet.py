@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import structlog
 
-from noria.chain.certificates.checker import CheckState
+from noria.chain.certificates.check_queue import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.cluster.jobqueue.profiles import capacity
 from noria.cluster.jobqueue.scaler import Scaler

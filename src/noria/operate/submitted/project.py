@@ -18,7 +18,7 @@ from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import is_environment
 from noria.functions.capture.analysis.variables import SET_BY_OTHERS, WITHOUT_EFFECT, WORKERS_OWN
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.preludes.call_setup import call_setup
 from noria.hosting.client.ignored import IgnoredPaths
 from noria.hosting.services.client.packages import ChosenPackages, choose_packages

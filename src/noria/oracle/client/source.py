@@ -11,17 +11,15 @@ from typing import Any, Self
 
 from noria.oracle.fetching.settings import FetchSettings
 from noria.oracle.sources.code import function_code
-from noria.oracle.sources.document import DEFAULT_DECIMALS, InvalidArguments, InvalidSource
+from noria.oracle.sources.document import DEFAULT_DECIMALS, InvalidSource
 from noria.oracle.sources.doubts import Concern
 from noria.oracle.sources.file import read_source, write_source
-from noria.oracle.sources.trial import SourceFailed, run_trial
+from noria.oracle.sources.trial import run_trial
 from noria.oracle.sources.typed import authored_source
 from noria.oracle.sources.urls import encode_arguments
 from noria.primitives.concurrency.loop_thread import LoopThread
 from noria.primitives.voice import warn
 from noria.work.runtimes import ensure_installed
-
-__all__ = ["InvalidArguments", "InvalidSource", "Source", "SourceFailed", "SourceWarning"]
 
 
 class SourceWarning(UserWarning):

@@ -32,7 +32,8 @@ from noria.childchain.client.payments import reach_operator, send_payment, sign_
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report, Session
 from noria.childchain.client.tokens import Transfer, read_tokens
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.periods import force_end
 from noria.childchain.operator.execution import ChildExecution

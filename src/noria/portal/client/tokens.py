@@ -36,7 +36,8 @@ from noria.childchain.client.withdrawals import (
     check_destination,
     send_withdrawal,
 )
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.duties import LEAVER_DUTIES
+from noria.childchain.follower.service import Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import deposit_call
 from noria.childchain.hub.prices import GAS_MONEY_WEI

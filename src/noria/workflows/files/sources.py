@@ -15,7 +15,7 @@ from typing import Final
 from noria.client.files.inputs.hashing import refuse_keys
 from noria.client.files.inputs.snapshot import RESERVED, steps_of
 from noria.client.files.inputs.trees import LOG_SUFFIX
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.primitives.internet.credentials import credential_in
 from noria.workflows.files.inputs import is_hidden
 from noria.workflows.files.listing import list_project

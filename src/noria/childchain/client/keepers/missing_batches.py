@@ -10,8 +10,9 @@ from noria.bindings.sending import TransactionReverted
 from noria.childchain.client.errors import StateUnknown
 from noria.childchain.client.session import Session
 from noria.childchain.follower.calls import BASE_FEE_MARGIN
+from noria.childchain.follower.duties import LEAVER_DUTIES
 from noria.childchain.follower.missing import block_to_challenge, open_challenge
-from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.service import Follower
 from noria.childchain.hub.calls import challenge_call
 from noria.childchain.hub.periods import window_end
 from noria.childchain.hub.prices import challenge_deposit

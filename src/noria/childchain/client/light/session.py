@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final, Self, TypeVar
 
-from noria.account.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.account.providers.node_errors import NodeUnreachable
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError, Head, ParentAccess
 from noria.bindings.portal.tokens import is_token
 from noria.childchain.client.errors import NeedsReplica

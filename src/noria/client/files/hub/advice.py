@@ -9,7 +9,7 @@ from typing import Final
 from noria.client.files.hub.cache import PREFIX, SCHEME, CachedRevision, HubModel, find_revisions
 from noria.client.files.hub.sent import FOLDER
 from noria.client.files.hub.torch_cache import CHECKPOINTS, TORCH_HOME, TorchModel, hub_folder
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.results.decode import RemoteError
 
 LOOKUPS_MAX: Final = 128

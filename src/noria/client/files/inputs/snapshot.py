@@ -18,7 +18,7 @@ from noria.client.files.inputs.trees import LocalFile, Tree, check_size, scan
 from noria.client.files.outside import LEVEL, OutsideNames
 from noria.client.files.renaming import CURRENT, JAIL_FOLDER, Renaming
 from noria.client.files.spellings import DiskSpellings, contrast, folded, real_path
-from noria.functions.captured import CannotTravel
+from noria.functions.capture.origins import CannotTravel
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import CHUNK_BYTES, FILES_MAX, Entry, Folder, InvalidFolder
 from noria.work.files.paths import RESERVED_NAMES

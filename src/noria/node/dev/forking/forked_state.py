@@ -31,8 +31,6 @@ from noria.primitives.disk.storage_faults import NewerData
 from noria.primitives.hexes import format_data
 from noria.work.folders import cache_folder
 
-__all__ = ["CACHE_FOLDER", "ForkedBlock", "ForkedState"]
-
 CACHE_FOLDER: Final = "forks"
 ARB_SYS: Final = (0x64).to_bytes(20)
 _CODE_BYTES_MAX: Final = 1 << 20

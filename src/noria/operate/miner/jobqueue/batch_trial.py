@@ -22,12 +22,12 @@ from typing import Final
 
 from noria._core import MachineFailure
 from noria.cluster.jobqueue import script
-from noria.cluster.jobqueue.commands import ScriptNotWritten
+from noria.cluster.jobqueue.commands import BatchFailure, BatchSystemSilent, ScriptNotWritten
 from noria.cluster.jobqueue.dialects import DIALECTS
 from noria.cluster.jobqueue.jobs import LAG_SECONDS, BatchJobTracker
 from noria.cluster.jobqueue.options import warnings_of
 from noria.cluster.jobqueue.profiles import Profile, read_profiles, require_parsl
-from noria.cluster.jobqueue.queue import BatchFailure, BatchQueue, BatchSystemSilent, clusters_of
+from noria.cluster.jobqueue.queue import BatchQueue, clusters_of
 from noria.cluster.jobqueue.records import BatchJobRecord
 from noria.cluster.jobqueue.scaler import ANSWER_SECONDS
 from noria.cluster.messages import SANDBOX, Offer

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any
 
 from noria.account.providers.endpoint import Endpoint
-from noria.account.providers.node_errors import NO_METHOD
-from noria.account.providers.rpc_access import CallFailed, RpcAccess
+from noria.account.providers.node_errors import NO_METHOD, CallFailed
+from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
 from noria.bindings.access_json import decode_bytes
 from noria.bindings.attestation_registry import read_enclave

@@ -13,7 +13,6 @@ from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import HEAD_SECONDS, SEND_SECONDS
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.genesis import possession_message
-from noria.market.miner.capacity import default_capacity as default_capacity
 from noria.market.registry_changes import send_change
 from noria.market.standing import MinerStanding, read_standing
 from noria.operate.reports import Report
