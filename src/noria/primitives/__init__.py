@@ -8,7 +8,7 @@ This is the lowest layer, which imports no other package of Noria. Each module c
   a user's bytes into text.
 - Errors: `errors` has the base classes.
 - Retries and untrusted input: `backoff`, `json_limits` and `seals`.
-- Other machines: `releases` says how old their Noria may be.
+- Other machines: `releases` has the rule that work needs one release on both sides.
 - Inside a user's script: `syntax` parses source without warnings, and `global_generators` imports modules
   without changing the script's random numbers. `voice` gives the user notes and warnings.
 

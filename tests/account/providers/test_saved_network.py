@@ -52,7 +52,7 @@ def test_the_network_is_saved_privately_until_it_is_forgotten() -> None:
 
 
 @pytest.mark.parametrize("urls", [(), ("https://rpc.example.org",)])
-def test_a_public_network_is_saved_without_the_nodes_that_older_releases_demand(urls) -> None:
+def test_a_public_network_saves_its_nodes_only_once(urls) -> None:
     public = PublicNetwork("https://example.org/network.json", urls, "mailto:coins@example.org")
     save_network(GroupNetwork("open-1", GROUP.genesis_root, (), "", b"", "/folder", public=public))
     assert load_network().public == public

@@ -58,8 +58,8 @@ class GroupNetwork:
     name, genesis_root
         The display name, and the hash that identifies the chain.
     nodes
-        RPC URLs, best first. The first `NODES_MAX` are saved. A public network has none here, so releases up
-        to 0.4.0 refuse its file. They would otherwise rewrite it without `public`, and miss its forks.
+        RPC URLs, best first. The first `NODES_MAX` are saved. A public network has none here, because
+        `public` lists them.
     invitation
         The line with which this machine came to the group.
     fund_key

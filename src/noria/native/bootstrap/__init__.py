@@ -1,7 +1,7 @@
 """The code that a client sends with each Python call, and that runs in the jail.
 
 A miner knows nothing about pickles or the user's modules. Each call therefore brings a zip file with the
-bytecode of this package, the *bootstrap*, and a newer client needs no newer miner.
+bytecode of this package, the *bootstrap*, so a stored call still runs after an update.
 `noria.native.packed_bootstrap` packs it, and `docs/internals/images.md` gives the format of what follows it.
 
 Terms:

@@ -369,9 +369,7 @@ def test_a_job_that_ends_during_its_draw_sends_nothing(start):
     ],
     ids=["nobody answers", "all rest", "all are too dear", "before wages"],
 )
-def test_best_leaves_the_draw_to_the_contract_where_a_released_program_needs_that(
-    start, troubles, options, forks
-):
+def test_best_leaves_the_draw_to_the_contract_where_the_client_cannot_draw(start, troubles, options, forks):
     world = start(3, forks)
     for trouble, miner in zip(troubles, world.miners, strict=True):
         trouble(miner)
