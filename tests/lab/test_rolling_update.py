@@ -18,7 +18,7 @@ from tests.lab.wiring import Lab
 from tests.native.jails import require_jail
 from tests.releases import RELEASE, UPDATE_THERE
 
-CALLS = 12
+CALLS = 20
 DETACHED = f"""
 import json, os, time
 from pathlib import Path
@@ -78,7 +78,8 @@ def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path)
 
         (late.home / "detached.py").write_text(DETACHED)
         script = late.start("python detached.py", sys.executable, "detached.py")
-        assert "at 2 miners" in script.line_with("You can leave")
+        # The miners then have all calls and vouchers. Until finality, they would finish too many of them.
+        script.line_with("the job's payments are not final yet")
         late.administer("sh", "-c", f"kill -KILL {int((late.home / 'pid').read_text())}")
         wait_for("an uncollected result", lambda: calls(first, "ended"))
         first.noria("network upgrade").finish()
@@ -103,7 +104,7 @@ def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path)
         squares, job, receipts, cost = json.loads((late.home / "result.json").read_text())
         assert (squares, job, receipts) == ([n * n for n in range(CALLS)], 2, CALLS)
         assert int(closed_job(late, job)["spent_wei"]) == cost
-        in_project(late, "job collect 1").finish()
+        assert "it was cancelled" in words(in_project(late, "job collect 1").finish(1))
         assert (late.home / "project/early.txt").read_text() == "before the update"
         assert "gets no calls" not in run_sweep(late)
 
