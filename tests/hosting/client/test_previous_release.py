@@ -35,7 +35,7 @@ def test_data_and_deposits_outlast_an_update_whether_the_owner_or_the_hosts_go_f
         for name in ("list", "spare"):
             done = as_old_owner("deploy", "list.wasm", "--name", name, "--budget", "50 NOR", "--now")
             assert done.returncode == 0, done.stderr
-        assert as_old_owner("app", "get", "list", "-d", "old").stdout == "old"
+        assert as_old_owner("app", "get", "list", "-d", "past").stdout == "past"
 
         refused = owner.run("app", "close", "spare", "--yes")
         assert (refused.returncode, UPDATE_THERE in refused.stderr) == (1, True), refused.stderr
@@ -46,7 +46,7 @@ def test_data_and_deposits_outlast_an_update_whether_the_owner_or_the_hosts_go_f
             start_nodes(owner.network, [node])
             wait_for("the node runs", lambda node=node: call(node, "web3_clientVersion"), 120)
         owner.three_members("list")
-        assert owner.says("app", "get", "list", "-d", "new") == "oldnew"
+        assert owner.says("app", "get", "list", "-d", "next") == "pastnext"
 
         refused = as_old_owner("app", "close", "list", "--yes")
         assert (refused.returncode, f"the host runs Noria {RELEASE}" in refused.stderr) == (1, True), (

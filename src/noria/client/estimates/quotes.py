@@ -15,7 +15,7 @@ from noria.bindings.miner_list import read_miner_addresses
 from noria.client.job.setup import Connected
 from noria.market.messages import Ask, MalformedWorkMessage, Quote
 from noria.market.protocol import work_protocol
-from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
+from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable, OtherRelease
 from noria.network.transport import Transport
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
@@ -103,6 +103,8 @@ async def _ask(access: RequesterAccess, transport: Transport, terms: MinerTerms)
         await connection.connect_for_work(terms.miner, contact)
         async with asyncio.timeout(QUOTE_SECONDS):
             quote = await connection.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
+    except OtherRelease as other:
+        return Offer(terms, None, f"it {other.problem}")
     except TimeoutError:
         return Offer(terms, None, f"no answer within {QUOTE_SECONDS:g} s")
     except (ChainAccessError, NotReachable, MinerRefused, MalformedWorkMessage) as error:

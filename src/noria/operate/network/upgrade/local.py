@@ -47,7 +47,9 @@ def upgrade_local(
         chains, wanted = _plan(network, own, seconds, cancel=cancel)
         must_restart = wanted != own or any(chain.spec != wanted for chain in chains)
         # Jobs of the installed release would find no miner among the nodes of an earlier one.
-        must_restart = must_restart or (not cancel and _has_outdated_node(network))
+        if not cancel and _has_outdated_node(network):
+            report("info", "Restarting the nodes with the installed version.")
+            must_restart = True
         if must_restart and before_stop(running_configs(network, network.nodes)):
             # The chosen time may have passed meanwhile.
             chains, wanted = _plan(network, own, seconds, cancel=cancel)
