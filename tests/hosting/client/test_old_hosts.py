@@ -151,7 +151,7 @@ async def test_the_others_drop_an_old_host_and_take_it_back_after_its_update(tmp
         app = await chain.app()
         assert UPDATE_THERE in (await read_status(cluster.links(), app)).hosts[old].problem
         note = wire.Replicate(wire.encode(Note(app.term.hash, 0.0)))
-        with pytest.raises(RequestRefused, match=r"its seated hosts|old-version"):
+        with pytest.raises(RequestRefused, match="its seated hosts"):
             await cluster.ask(leader, note, key=chain.miners[old])
 
         agents.clear()

@@ -47,6 +47,9 @@ class Port:
     def serve(self, protocol: str, handler) -> None:
         self._handler = handler
 
+    def peers(self) -> list:
+        return []
+
     def stir(self) -> None:
         """Note that the miner's answers may have changed."""
         self._wake_polls()

@@ -174,7 +174,7 @@ async def test_failed_starts_give_their_cause(world):
     with pytest.raises(ChainAccessError, match=r"127\.0\.0\.1 does not accept connections"):
         await world.laptop(gone)
     old.transport._handlers.clear()
-    with pytest.raises(ChainAccessError, match="still starting, or runs a Noria older"):
+    with pytest.raises(ChainAccessError, match="still starting, or runs a much older Noria"):
         await world.laptop(old)
     with pytest.raises(ChainAccessError, match="clock"):
         await world.laptop(good, clock_error=200)
