@@ -24,7 +24,7 @@ def chain(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> GroupChain:
     """A chain on which only the purses move. Each sending lets the other tasks run first."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setattr(records, "network_file", lambda: tmp_path / "config/network")
-    for name in "_order", "_admit", "_await_host":
+    for name in "_order", "_await_host":
         monkeypatch.setattr(Submission, name, AsyncMock())
     for name in "_fund", "_await_job":
         monkeypatch.setattr(sending, name, AsyncMock())
