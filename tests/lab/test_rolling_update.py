@@ -63,17 +63,17 @@ def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path)
             laptop.noria(f"network use {line}").finish()
         old_version = version_of(first)
 
-        # A script on any member holds up the update until it has ended.
+        # A script holds up the update of its host until it has ended.
         (late.home / "project").mkdir()
         (late.home / "project/steps.py").write_text(SUBMITTED)
         assert "start again" not in in_project(late, "job submit --on ws2 --time-limit 1h steps.py").finish()
         wait_for(
             "the script's file", lambda: list((second.home / FOLDER).glob("**/project/early.txt")), 1, 90
         )
-        for machine in founders:
-            del machine.environment["PYTHONPATH"]
-            assert "the submitted script of job 1 on ws2" in words(machine.noria("network upgrade").finish(1))
-            assert version_of(machine) == old_version
+        del second.environment["PYTHONPATH"]
+        assert "the submitted script of job 1," in words(second.noria("network upgrade").finish(1))
+        assert version_of(second) == old_version
+        second.environment["PYTHONPATH"] = released
         assert "back in your wallet" in words(in_project(late, "job cancel 1").finish())
 
         (late.home / "detached.py").write_text(DETACHED)
@@ -82,6 +82,7 @@ def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path)
         script.line_with("the job's payments are not final yet")
         late.administer("sh", "-c", f"kill -KILL {int((late.home / 'pid').read_text())}")
         wait_for("an uncollected result", lambda: calls(first, "ended"))
+        del first.environment["PYTHONPATH"]
         first.noria("network upgrade").finish()
         assert version_of(first) > old_version == version_of(second)
         assert "orders_restored" in log_of(first)
@@ -92,7 +93,10 @@ def test_a_running_group_updates_and_loses_no_call_file_or_money(tmp_path: Path)
         for machine in (first, early):
             assert UPDATE_THERE in words(machine.noria("network status").finish())
 
-        second.noria("network upgrade --drain").finish()
+        # This is the manual's order, in which no node runs while its files are replaced.
+        second.noria("network down --drain").finish()
+        del second.environment["PYTHONPATH"]
+        second.noria("network upgrade").finish()
         assert version_of(second) > old_version
         assert REFUSAL in words(in_project(late, "job collect 1").finish(1))
         collecting = late.noria("job collect sweep")

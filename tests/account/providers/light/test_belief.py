@@ -278,6 +278,11 @@ def test_a_stranger_that_withholds_steps_causes_no_belief(tmp_path):
     play(tmp_path, story, 2, **SHORT)
 
 
+def test_a_damaged_list_of_members_counts_as_none(tmp_path):
+    (tmp_path / "members").write_bytes(b"\xff\xfa")
+    assert Memory(tmp_path).members() == ()
+
+
 def test_a_laptop_learns_the_members_nodes_from_the_final_state(tmp_path):
     async def story(group):
         first, second, third = group.spec.miners

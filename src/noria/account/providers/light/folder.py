@@ -122,7 +122,7 @@ class Memory:
     def members(self) -> tuple[PeerId, ...]:
         """Return the nodes that a final block last proved to be those of a group's members."""
         with suppress(OSError, UndecodableText):
-            return tuple(map(PeerId, _read(self.path / "members").decode().split()[:PEERS_MAX]))
+            return tuple(map(PeerId, decode_text(_read(self.path / "members")).split()[:PEERS_MAX]))
         return ()
 
     def save_members(self, members: Sequence[PeerId]) -> None:

@@ -266,7 +266,7 @@ def load_state(folder: Path) -> NodeState:
     """Return the state that the folder's node reported last."""
     try:
         return msgspec.json.decode((folder / STATE).read_bytes(), type=NodeState)
-    except (OSError, msgspec.MsgspecError, UndecodableText):
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         return NodeState()
 
 

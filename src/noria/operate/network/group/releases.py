@@ -14,7 +14,7 @@ from noria.bindings.miner_list import read_miner_peers
 from noria.execution.spec.forks import HANDOVER
 from noria.market.requester.machine_names import machine_name
 from noria.primitives.addresses import checksum_address
-from noria.primitives.releases import own_version, release_of, release_problem
+from noria.primitives.releases import release_of, release_problem
 from noria.primitives.types import Address
 
 LACKS_HANDOVER: Final = (
@@ -52,18 +52,6 @@ async def read_risks(access: RpcAccess) -> SplitRisks:
     own = await access.ask("noria_status", kind=_AskedNode)
     recall_names(access.genesis_root)
     return split_risks(await read_miner_peers(access), await _announced(access, own), own.forks)
-
-
-async def read_updated_members(access: RpcAccess) -> set[Address]:
-    """Return the members that are known to run this process's release. Raises `ChainAccessError`."""
-    announced = await _announced(access, await access.ask("noria_status", kind=_AskedNode))
-    members = await read_miner_peers(access)
-    own = release_of(own_version())
-    return {
-        members[peer]
-        for peer, (agent, _) in announced.items()
-        if peer in members and release_of(agent) == own
-    }
 
 
 async def _announced(access: RpcAccess, own: _AskedNode) -> dict[str, tuple[str, str]]:

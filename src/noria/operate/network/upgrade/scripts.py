@@ -1,12 +1,14 @@
-"""Keeps a member from changing its release while a submitted script of the old release runs in its group.
+"""Keeps a member from changing its release while it hosts a submitted script.
 
-Such a script is a client whose release is that of its host. An update of the host would start it again under
-a Noria for which it was not submitted. An update of any other member would cut it off from the calls that it
-has there. Nothing else has to finish first:
+Such a script is a client whose release is that of its host. An update would start it again under a Noria for
+which it was not submitted. Nothing else has to finish first:
 
+- A script on another member sends its calls to the machines that still have its release.
 - A miner's journal keeps detached calls and their results, and its folder keeps the files of ended scripts.
   Their owners collect them once they have the same release.
 - Budgets, purses and deposits are on the chain, and return without a word from any miner or host.
+
+Waiting has a price, because a node cannot start a jail once an installation has replaced its files.
 """
 
 from __future__ import annotations
@@ -15,14 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.account.machines.asking import ask_machines
-from noria.account.machines.known import GroupNames
 from noria.account.providers.rpc_access import RpcAccess
 from noria.bindings.access import ChainAccessError
-from noria.market.requester.machine_names import machine_name
-from noria.operate.miner.folder import read_account
+from noria.operate.miner.local_miner import miner_at
+from noria.operate.miner.owner import read_own_work
 from noria.operate.network.group.folder import Member, command_for, load_member
-from noria.operate.network.group.releases import read_updated_members
 from noria.primitives.errors import Error, OperationError
 from noria.primitives.releases import release_of, release_problem
 
@@ -41,19 +40,20 @@ async def refuse_while_scripts_run(path: Path) -> None:
     """
     if (member := load_member(path)) is None or member.is_public or not await _changes_release(member):
         return
-    by_force = f"{command_for('down', path)} and {command_for('up', path)}"
     try:
-        scripts = await _scripts_of_old_release(path, member)
-    except Error as error:
+        jobs = await read_own_work(miner_at(path))
+    except (Error, OSError) as error:
         raise OperationError(
             f"it is unknown whether a submitted script runs ({error}), so nothing has changed: repeat the "
-            f"command, or restart the node in any case with {by_force}"
+            f"command, or restart the node in any case with {command_for('down', path)} and "
+            f"{command_for('up', path)}"
         ) from error
-    if scripts:
+    if scripts := [f"job {job['job']}" for job in jobs if job["script"]]:
         raise ScriptsRun(
             f"the update must wait for the submitted script of {', and of '.join(scripts)}, so nothing has "
-            "changed. Repeat the command when it has ended. Its owner can end it with `noria job cancel`, "
-            "and its host with `noria miner end-job`; its files can be collected afterwards"
+            "changed. End it with `noria job cancel` or `noria miner end-job`, which keep its files, and "
+            "repeat the command. To let it finish, install the node's release again now, because the node "
+            "needs those files to start calls"
         )
 
 
@@ -67,22 +67,3 @@ async def _changes_release(member: Member) -> bool:
             version = await access.ask("web3_clientVersion", kind=str)
         return bool(release_problem(version)) and (release_of(version) or (0, 0)) >= FIRST_RELEASE
     return False
-
-
-async def _scripts_of_old_release(folder: Path, member: Member) -> list[str]:
-    """Name the job and the host of each script whose host has not been updated."""
-    async with RpcAccess(member.url) as access:
-        key = read_account(folder)
-        answers = await ask_machines(access, key)
-        updated = await read_updated_members(access)
-        GroupNames(access.genesis_root, answers)  # `machine_name` then knows the machines.
-    # The others may be switched off for weeks, so only this machine's own answer is required.
-    if isinstance(own := answers.get(key.address), str):
-        raise OperationError(f"this machine's node was asked, but {own}")
-    return [
-        f"job {job.job} on {machine_name(miner)}"
-        for miner, answer in answers.items()
-        if miner not in updated and not isinstance(answer, str)
-        for job in answer.jobs
-        if job.script
-    ]
