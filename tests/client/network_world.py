@@ -59,6 +59,13 @@ class WorldAccess:
     async def balance(self, account: Address) -> Wei:
         return Wei(self.money)
 
+    async def call(self, to: Address, data: bytes) -> bytes:
+        """Count no miners in the registry, so that the client asks none for its release."""
+        return bytes(32)
+
+    async def contact(self, miner: Address) -> None:
+        return None
+
     async def close(self) -> None:
         pass
 

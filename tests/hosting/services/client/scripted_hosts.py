@@ -27,7 +27,7 @@ class Scripted(ServiceHosts):
             raise answer
         return answer
 
-    def warn_of_old(self, miners, report):
+    def warn_of_releases(self, miners, report):
         pass
 
     _jail = returning((A, bytes(16)))
