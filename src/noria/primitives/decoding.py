@@ -85,7 +85,7 @@ def decode_pieces(
         if "\0" in text:
             text = text.partition("\0")[0]
             problem = "has a null character: save the text as UTF-8, with line breaks in place of nulls"
-            example = "utf-16-le"
+            example = "utf-16-le for Windows, or utf-16-be for big-endian text"
         yield text
         feeds += text.count("\n")
         returns += text.count("\r")

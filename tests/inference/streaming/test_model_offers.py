@@ -92,7 +92,7 @@ async def test_only_willing_miners_install_a_requested_model(world, serving, tmp
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("side", "reason"),
-    [("network.model_transfer", "no peer delivered"), ("market.miner.models", "without the model")],
+    [("inference.models.transfer", "no peer delivered"), ("inference.models.offers", "without the model")],
 )
 async def test_no_model_travels_to_another_machine_unasked(
     world, serving, tmp_path, monkeypatch, side, reason

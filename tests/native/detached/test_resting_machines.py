@@ -67,10 +67,9 @@ async def test_a_later_script_still_names_the_machines_that_slept_at_the_opening
     assert left_out.endswith(" and 2 more, each of which is asleep or unreachable.")
 
 
-async def test_only_a_request_for_details_learns_that_a_job_is_detached(group, monkeypatch):
+async def test_a_miners_activity_shows_that_a_job_is_detached(group, monkeypatch):
     await group.start(1)
     await group.detach([0])
     server = group.miners[0].service._handler.activity
     monkeypatch.setattr(server, "_pause", lambda: Pause(group.world.folder))
-    plain = server._describe({})
-    assert [each.jobs[0].is_detached for each in (plain, server._with_details(plain))] == [None, True]
+    assert server._describe({}).jobs[0].is_detached

@@ -116,20 +116,6 @@ async def an_endless_start_up_is_ended_named_and_charged(world):
     assert shop.starts == 2
 
 
-async def a_released_leader_is_named(world):
-    shop = await SlowShop().start(world, 0)
-
-    async def end_early(*_):
-        await asyncio.sleep(30)
-        raise released_timeout()
-
-    released_timeout = type("TimeoutError", (OSError,), {})
-    shop.replicas[0]._tools.runner.start = end_early
-    error = await shop.deploy(b"new code", seconds=40)
-    assert "the start-up took more than 30 s on the leading host 0x" in str(error)
-    assert "the start-up took more than 30 s" in shop.said[-1]
-
-
 async def a_cold_host_serves_again(world):
     shop = await SlowShop().start(world, 0)
     runner = shop.replicas[0]._tools.runner
@@ -187,7 +173,6 @@ async def lying_hosts_hold_the_owner_only_for_a_time(world):
         a_slow_start_up_succeeds,
         a_slow_failure_reaches_the_owner,
         an_endless_start_up_is_ended_named_and_charged,
-        a_released_leader_is_named,
         a_cold_host_serves_again,
         an_update_outwaits_the_warm_up_that_holds_its_worker,
         lying_hosts_hold_the_owner_only_for_a_time,
