@@ -1,11 +1,13 @@
 """The money and the failures of a measurement: real contracts, miners in memory, and virtual time."""
 
 import asyncio
+import time
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from noria.account.wallet import Wallet
@@ -110,6 +112,15 @@ def test_a_miner_that_makes_the_opening_revert_does_not_get_an_equal_share(group
     group.world.chain.before_sending.append(partial(group.world.asks, 0, 9 * PRICE))
     assert run_virtually(group.colluders_share()) < 0.2
     assert not group.warnings
+
+
+def test_vague_quotes_neither_slow_honest_machines_nor_leave_lasting_figures(group):
+    for miner in group.world.miners[2:]:
+        miner.behaviour.is_vague = True
+    assert run_virtually(group.colluders_share()) == pytest.approx(sum(CORES[:2]) / sum(CORES), abs=0.02)
+    (file,) = group.journal.path.parent.glob("speeds-*.json")
+    (figures,) = msgspec.json.decode(file.read_bytes())
+    assert figures["expires"] - time.time() == pytest.approx(speeds.BUSY_SECONDS, abs=300)
 
 
 def test_a_dear_miner_does_not_raise_what_a_liar_can_take(group):

@@ -121,6 +121,7 @@ class Behaviour:
     dies_after: int | None = None
     fails_machine: bool = False
     workers: int = 4
+    is_vague: bool = False
     window: int = 100
     signs_with: PrivateKey | None = None
     offers_every: int = 8
@@ -203,7 +204,9 @@ class FakeMiner:
 
     async def respond(self, request, session_key: Address, peer: str):
         if isinstance(request, Ask):
-            return Quote(VERSION, self.address, str(PRICE), self.behaviour.workers, 0, 0)
+            is_vague = self.behaviour.is_vague
+            workers = 1 if is_vague else self.behaviour.workers
+            return Quote(VERSION, self.address, str(PRICE), workers, 0, 0, is_vague=is_vague)
         assignment = self.assignments.get((request.job, request.k))
         if isinstance(request, Hello):
             digest = session_digest(DOMAIN, request.job, request.k, peer)

@@ -10,7 +10,9 @@ import pytest
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.parking import ParkedJob
-from tests.simulation.collusion.group import cheated_share, drawn_by, measure
+from noria.market.requester.speed_measurement import ROUNDS
+from tests.simulation.collusion.group import Machine, cheated_share, drawn_by, machines_of, measure, measured
+from tests.virtual_time import run_virtually
 
 EQUAL = [2] * 8
 WEAK_CARTEL = [1, 1, 2, 2, 2, 4, 4, 4]
@@ -35,8 +37,13 @@ def test_colluders_gain_no_weight_by_announcing_or_sharing_cores(cheat):
 
 
 def test_one_result_does_not_outweigh_machines_that_return_none():
-    miners, found = measure([1, 1, 1], "silent", random.Random(1))
-    assert [found.weights[miner] for miner in miners[:2]] == [1, 1]
+    async def run():
+        dice = random.Random(1)
+        machines = machines_of([1, 1, 1], dice, "silent")
+        machines[2].take = lambda seconds: Machine.take(machines[2], 0.7 * ROUNDS * seconds)
+        return await measured(machines, dice)
+
+    assert list(run_virtually(run()).weights.values()) == [1, 1, 1]
 
 
 def test_invented_results_are_noticed_even_if_only_their_fuel_is_wrong():

@@ -47,6 +47,7 @@ from noria.market.requester.machine_names import machine_name
 from noria.market.requester.speed_measurement import (
     UNIT_SECONDS,
     WEIGHT_MIN,
+    WORKERS_MAX,
     Measurement,
     TimingUnits,
     measure_speeds,
@@ -210,7 +211,9 @@ class GroupSpeeds:
         """
         workers = [each.workers for each in awake.values()]
         unit_price = fuel_limit * median_high(each.price for each in awake.values())
-        wanted = units_per_cap(workers) * unit_price
+        # A cap must not limit the speed of a large machine whose size is unknown.
+        sizes = [WORKERS_MAX if each.is_vague else each.workers for each in awake.values()]
+        wanted = units_per_cap(sizes) * unit_price
         with suppress(NotFunded):
             await fund_default(self.connected, self.wallet, Wei(wanted * len(awake) + budget))
         # The refunds come after the user's job has opened, and that job needs money for its top-ups too.

@@ -167,11 +167,15 @@ class ClientDraw:
 
 @dataclass(frozen=True, slots=True)
 class AwakeMachine:
-    """A miner that offers workers. `price` is from the registry, and the rest is only the miner's word."""
+    """A miner that offers workers. `price` is from the registry, and the rest is only the miner's word.
+
+    If its quote `is_vague`, it has at least `workers`, and may be busy. Outsiders can cause such quotes.
+    """
 
     price: int
     workers: int
     is_busy: bool
+    is_vague: bool = False
 
 
 def signed_ask(key: PrivateKey | None, access: ChainAccess, transport: WorkTransport) -> Ask:
@@ -245,7 +249,8 @@ class LiveMarket:
                 async with dials, asyncio.timeout(ASK_SECONDS):
                     quote = await self._quote(miner, contact, request)
                 if quote.workers:
-                    awake[miner] = AwakeMachine(terms.price, quote.workers, is_busy=quote.running > 0)
+                    is_busy = quote.is_vague or quote.running > 0
+                    awake[miner] = AwakeMachine(terms.price, quote.workers, is_busy, quote.is_vague)
 
         await asyncio.gather(*map(ask, await read_miner_addresses(self._access, PAGE)))
         return awake
