@@ -54,6 +54,21 @@ def test_drafts_stay_without_a_repository_and_beside_a_page_that_is_tracked_by_f
         pack("web/site")
 
 
+def test_a_list_that_covers_the_whole_project_does_not_make_drafts_a_build(tmp_path, monkeypatch):
+    files = dict.fromkeys(["web/site/index.html", "web/site/drafts/a.html"], "")
+    write(tmp_path, files | {".gitignore": "*", "web/.gitignore": "drafts/"})
+    monkeypatch.chdir(tmp_path / "web")
+    with pytest.raises(CannotHost, match=r"git ignores drafts/a\.html, which the site would publish"):
+        pack("site")
+
+
+def test_a_build_whose_files_are_all_ignored_is_published(tmp_path, monkeypatch):
+    write(tmp_path, {"dist/index.html": "", "dist/js/app.js": "", ".gitignore": "dist/*"})
+    git(tmp_path, "init")
+    monkeypatch.chdir(tmp_path)
+    assert {"index.html", "js/app.js"} <= set(sent(pack("dist")))
+
+
 def test_the_entries_of_noriaignore_are_never_published(tmp_path, monkeypatch):
     write(tmp_path, {"site/index.html": "", "site/drafts/a.html": "", ".noriaignore": "drafts/"})
     monkeypatch.chdir(tmp_path)

@@ -266,15 +266,22 @@ def _refuse_ignored_pages(folder: Path, own: Iterable[str], named: Sequence[str]
     if is_project_root(real):
         return
     rule = rule_for(folder, named, sends_ignored=True)
-    paths = [str(real / name) for name in own if rule.named.isdisjoint([real / name, *(real / name).parents])]
+    paths = [real / name for name in own]
     # Judged from the site itself, a pattern that covers all of it would not count. Git finds outer lists.
     top = real.parent if repository_top(real) else outermost_list(real) or real.parent
+    here = Path.cwd()
     try:
-        found = IgnoredPaths(top).among([str(real), *paths])
+        # A list that covers the whole project, such as ``*`` in a home folder, marks no build.
+        if top in here.parents and here in real.parents and IgnoredPaths(top).among([str(here)]):
+            top = here
+        found = IgnoredPaths(top).among([str(real), *map(str, paths)])
     except CannotTravel as error:
         raise CannotHost(f"cannot send {folder}: {error.reason}; {error.remedy}") from error
-    if found and str(real) not in found:
-        ignored = sorted(os.path.relpath(path, real) for path in found)
+    # A pattern such as ``dist/*`` covers all files, but not their folder.
+    if str(real) in found or all(str(path) in found for path in paths):
+        return
+    unnamed = (path for path in paths if str(path) in found and rule.named.isdisjoint([path, *path.parents]))
+    if ignored := sorted(os.path.relpath(path, real) for path in unnamed):
         raise CannotHost(
             f"git ignores {_some(ignored)}, which the site would publish to everybody; move them away, "
             "name them in --files, or pass --send-ignored"
