@@ -204,14 +204,29 @@ def test_a_file_with_a_secret_of_the_environment_must_be_named(root, monkeypatch
 
 @pytest.mark.parametrize(
     ("value", "text"),
-    [("9f8e7d6c5b4a", " " * 900_000 + "9f8e7d6c5b4a"), ("correcthorse", "password=correcthorse")],
-    ids=["in a bundle", "a word"],
+    [
+        *(("9f8e7d6c5b4a", " " * before + "9f8e7d6c5b4a") for before in (900_000, 2**21 - 5, 2_500_000)),
+        ("correcthorse", "password=correcthorse"),
+    ],
+    ids=["in a bundle", "across two chunks", "in a later chunk", "a word"],
 )
 def test_a_secret_of_the_environment_is_found_late_in_a_file_and_as_a_word(root, monkeypatch, value, text):
     monkeypatch.setenv("DB_PASSWORD", value)
     write(root, {"app.js": text})
     with pytest.raises(CannotTravel, match=r"app\.js.*the value of your variable DB_PASSWORD"):
         sent(".")
+
+
+def test_a_doubtful_secret_does_not_hide_a_later_key(root):
+    write(root, {"data.txt": f"{TOKEN}\n" + " " * 2**21 + "-----BEGIN " + "PRIVATE KEY-----\nMIIE"})
+    with pytest.raises(CannotTravel, match="holds a private key"):
+        sent(".")
+
+
+def test_a_placeholder_for_a_password_refuses_no_ordinary_code(root, monkeypatch):
+    monkeypatch.setenv("DB_PASSWORD", "password")
+    write(root, {"db.py": "connect(password=password)"})
+    assert sent(".") == {"db.py"}
 
 
 @pytest.mark.parametrize("secret", [TOKEN, "-----BEGIN " + "PRIVATE KEY-----\nMIIE", "ab" * 32])

@@ -162,6 +162,13 @@ def test_a_secret_is_found_whichever_chunk_is_asked_for(miner, monkeypatch):
     assert miner.read("big", 1) == miner.read("big") == miner.read("settings.yaml") == errno.EACCES
 
 
+@pytest.mark.parametrize(("before", "refused"), [(2 * CHUNK_BYTES - 5, [1, 2]), (5 * CHUNK_BYTES // 2, [2])])
+def test_no_part_of_a_secret_late_in_a_file_is_served(miner, monkeypatch, before, refused):
+    monkeypatch.setenv("API_TOKEN", "kq7Zp19xTr44LmWv02ab")
+    miner.write({"bundle.js": " " * before + "kq7Zp19xTr44LmWv02ab"})
+    assert [index for index in range(3) if miner.read("bundle.js", index) == errno.EACCES] == refused
+
+
 def test_only_a_whole_name_lifts_a_rule_and_the_warning_gives_it(miner):
     miner.write({"a/.env": "x", "key.txt": KEY, ".noriaignore": "!*.txt\n"})
     before = miner.source.refresh()

@@ -98,7 +98,8 @@ def _patterns(secret: str) -> list[bytes]:
 
 
 def _as_password(word: bytes) -> list[bytes]:
-    return [b":%s@" % word, b"password=" + word]
+    # Ordinary code has ``password=password`` and ``password=secrets.token_hex()``.
+    return [b":%s@" % word] + ([] if SECRET.search(word.decode()) else [b"password=" + word])
 
 
 def _is_word(data: bytes) -> bool:

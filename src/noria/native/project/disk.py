@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.inputs.hashing import Version, seconds_to_settle
-from noria.client.files.inputs.selection import is_machine_state, secret_in
+from noria.client.files.inputs.selection import OVERLAP_BYTES, is_machine_state, secret_in, secret_in_piece
 from noria.client.files.inputs.withheld import listed_name
 from noria.functions.capture.secret_values import secrets_for_files
 from noria.jail.protocol.project import CHUNK_BYTES, PATH_BYTES_MAX, PathFact
@@ -189,14 +189,20 @@ class ProjectDisk:
                 # A write through a mapping gives the file a new version only if its page was clean.
                 with suppress(OSError):
                     sync_descriptor(descriptor)
-            is_named = folder.rules.names(f"{folder.path}/{name}")
-            # To search a large file's start again for each chunk would take longer than to send the chunk.
+            data = _read(descriptor, version, index)
+            if isinstance(data, int) or folder.rules.names(f"{folder.path}/{name}"):
+                return data
+            # A miner may ask for any chunk first, so the file's start decides for all. To search it again
+            # for each chunk would take longer than to send the chunk.
             search = folder.path, name, version, frozenset(secrets)
-            is_clean = is_named or search in self._clean
-            data = _read(descriptor, name, version, index, None if is_clean else secrets)
-            if index and not is_clean and isinstance(data, bytes):
-                self._clean = (search, *self._clean[: CLEAN_FILES_MAX - 1])
-            return data
+            if search not in self._clean:
+                if secret_in(name, os.pread(descriptor, CHUNK_BYTES, 0) if index else data, secrets):
+                    return errno.EACCES
+                if index and version_of(os.fstat(descriptor)) == version:
+                    self._clean = (search, *self._clean[: CLEAN_FILES_MAX - 1])
+            if any(secret_in_piece(piece, secrets) for piece in _later_pieces(descriptor, index, data)):
+                return errno.EACCES
+            return data if version_of(os.fstat(descriptor)) == version else ESTALE
 
     @contextmanager
     def _opened(self, path: str) -> Iterator[_OpenFolder]:
@@ -260,10 +266,8 @@ def _fact_of(status: os.stat_result, target: str = "") -> PathFact:
     return PathFact(status.st_mode, status.st_size, modified_ns, version_of(status), os.fsencode(target))
 
 
-def _read(
-    descriptor: int, name: str, version: bytes, index: int, secrets: Mapping[bytes, str] | None
-) -> bytes | int:
-    """Read a chunk of an open file, and look for a secret unless `secrets` is None."""
+def _read(descriptor: int, version: bytes, index: int) -> bytes | int:
+    """Read a chunk of an open file, or return an error number."""
     status = os.fstat(descriptor)
     if version_of(status) != version:
         return ESTALE
@@ -273,9 +277,13 @@ def _read(
     if seconds := seconds_to_settle(Version.of(status)):
         time.sleep(seconds)
     data = os.pread(descriptor, CHUNK_BYTES, index * CHUNK_BYTES)
-    # A miner may ask for any chunk first.
-    if secrets is not None and secret_in(
-        name, os.pread(descriptor, CHUNK_BYTES, 0) if index else data, secrets
-    ):
-        return errno.EACCES
     return data if version_of(os.fstat(descriptor)) == version else ESTALE
+
+
+def _later_pieces(descriptor: int, index: int, data: bytes) -> Iterator[bytes]:
+    """Yield a chunk, unless it is the first, and its borders. A miner gets neither half of a secret."""
+    if index:
+        yield data
+        yield os.pread(descriptor, 2 * OVERLAP_BYTES, index * CHUNK_BYTES - OVERLAP_BYTES)
+    if len(data) == CHUNK_BYTES:
+        yield os.pread(descriptor, 2 * OVERLAP_BYTES, (index + 1) * CHUNK_BYTES - OVERLAP_BYTES)

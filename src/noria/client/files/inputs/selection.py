@@ -40,6 +40,8 @@ NODE_MARKS: Final = (
 """What the folders of a local network, of a miner or a group's member, and of a node contain."""
 SEARCHED_BYTES: Final = 16 << 10
 """Tokens lie in small files of settings, and searching all data for them would slow the hashing."""
+OVERLAP_BYTES: Final = 8 << 10
+"""A secret of up to this length is found across the border of two chunks. It covers a large RSA key."""
 PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(?:\s|\\[rn])+[A-Za-z0-9+/]")
 KEY_STORE: Final = (re.compile(rb"\A\s*[{[]"), re.compile(rb'"[cC]rypto"\s*:'), re.compile(rb'"kdf"\s*:'))
 RAW_KEY: Final = re.compile(rb"\s*(0x)?[0-9a-fA-F]{64}\s*")
@@ -118,13 +120,17 @@ def secret_in(path: str, start: bytes, own: Mapping[bytes, str] | None = None) -
 
     `own` comes from `secrets_for_files`, which a caller with many files asks only once.
     """
-    if PEM_KEY.search(start):
-        return CERTAIN[0]
     if all(sign.search(start) for sign in KEY_STORE):
         return CERTAIN[1]
     # Without its file's name, such a key looks like any hash.
     if RAW_KEY.fullmatch(start) and "key" in path.rpartition("/")[2].lower():
         return "a key"
     own = secrets_for_files() if own is None else own
-    variables = (f"the value of your variable {name}" for value, name in own.items() if value in start)
-    return credential_in(start[:SEARCHED_BYTES]) or next(variables, None)
+    return secret_in_piece(start, own) or credential_in(start[:SEARCHED_BYTES])
+
+
+def secret_in_piece(piece: bytes, own: Mapping[bytes, str]) -> str | None:
+    """Name a secret that counts anywhere in a file. Pieces must overlap by `OVERLAP_BYTES`."""
+    if PEM_KEY.search(piece):
+        return CERTAIN[0]
+    return next((f"the value of your variable {name}" for value, name in own.items() if value in piece), None)
