@@ -68,7 +68,7 @@ class Probe:
         except (Exception, SystemExit) as error:
             text = " ".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
             has_remedy = isinstance(error, ImportError) and "packages=" in text
-            is_refusal = has_remedy or isinstance(error, noria.CannotTravel)
+            is_refusal = has_remedy or isinstance(error, noria.CannotTravel) or "allow=[" in text
             return {"error": text, "messages": [text] if is_refusal else []}
         self._warnings += [
             str(each.message) for each in caught if each.category.__module__.startswith("noria")

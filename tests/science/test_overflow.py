@@ -15,6 +15,7 @@ from noria.functions.captured import SCIENCE, capture
 from noria.functions.preludes import patch_code
 from noria.functions.results.decode import decode_result
 from noria.functions.results.notices import SandboxWarning, without_notices
+from noria.primitives.differences import Allowed
 from noria.work.guest.decoder import MalformedValue
 from noria.work.science_patches import intent, memory
 from noria.work.science_patches.notices import MARK
@@ -374,7 +375,7 @@ def test_the_compiled_modules_match_their_source():
 def test_hostile_warnings_are_refused_or_printable(length, rest):
     with warnings.catch_warnings(record=True, action="always") as heard:
         try:
-            assert without_notices(MARK + length.to_bytes(4, "big") + rest) == rest[length:]
+            assert without_notices(MARK + length.to_bytes(4, "big") + rest, Allowed()) == rest[length:]
         except MalformedValue:
             assert not heard
     assert all(str(each.message).isprintable() for each in heard)

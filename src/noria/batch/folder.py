@@ -42,6 +42,7 @@ from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
 from noria.functions.preludes.file_setup import with_observers
 from noria.functions.preludes.shortcuts import script_with_shortcuts
 from noria.functions.preludes.streams import HOME as STREAMS
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
@@ -119,7 +120,9 @@ class UnitFolder:
         native_bytes: int = 0,
         is_confidential: bool = False,
         reporter: BatchReporter = QUIET,
+        allowed: Allowed = NOTHING_ALLOWED,
     ) -> None:
+        self.allowed = allowed
         self._reporter = reporter
         self.source: FolderSource | None = None
         self.inputs: FolderSource | None = None
@@ -151,6 +154,7 @@ class UnitFolder:
                 bytes_max=native_bytes or FOLDER_BYTES_MAX,
                 keeps_tmp=self._is_native,
                 mirror=mirror,
+                allowed=allowed,
             )
             self.outside = files.outside
             if script is None:
@@ -211,7 +215,7 @@ class UnitFolder:
         assert self._script is not None
         called = script.function(name, self._home)
         VersionReport(NATIVE_SCRIPTS).add(called.versions)
-        lookups = self._lookups or ExecutorFiles().lookups
+        lookups = self._lookups or ExecutorFiles(allowed=self.allowed).lookups
         is_placed = bool(self._home) and ELSEWHERE not in self._home
         if not is_placed and any("__file__" in text for _, text in script.sources.values()):
             lookups.note_code(self._script.absolute())
@@ -239,6 +243,7 @@ class UnitFolder:
             inputs=self.source,
             current=self._current,
             outside=self.outside,
+            allowed=self.allowed,
         )
         if self.source is not None and self.outside is not None:
             working_folder = self.outside.working_folder

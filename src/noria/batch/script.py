@@ -22,6 +22,7 @@ from noria.functions.results.decode import (
     file_advice,
     has_exited,
 )
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.work.runtimes import ensure_installed
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
@@ -97,10 +98,13 @@ def unit_of(
 ) -> CallFuture[CallResult]:
     """Create the unit for one call. A failed call resolves to a `CallResult` instead of raising."""
     files = folder.unit(archive, is_line=is_line)
-    return CallFuture(runtime, archive, fuel, partial(decode_outcome, versions=versions), 0, files)
+    decode = partial(decode_outcome, versions=versions, allowed=folder.allowed)
+    return CallFuture(runtime, archive, fuel, decode, 0, files)
 
 
-def decode_outcome(outcome: Outcome, versions: Collection[VersionPair] = ()) -> CallResult:
+def decode_outcome(
+    outcome: Outcome, versions: Collection[VersionPair] = (), allowed: Allowed = NOTHING_ALLOWED
+) -> CallResult:
     """Decode a unit's outcome into a result or a failure, whose traceback names the `versions`."""
     log = marked(outcome.log).decode(errors="replace")
     if outcome.status != Status.OK:
@@ -109,7 +113,7 @@ def decode_outcome(outcome: Outcome, versions: Collection[VersionPair] = ()) -> 
             None, CallFailure(name, f"{STATUS_NAMES[outcome.status]}: {ADVICE[outcome.status]}"), log
         )
     try:
-        return CallResult(json.loads(decode_result(outcome.output)), None, log)
+        return CallResult(json.loads(decode_result(outcome.output, allowed=allowed)), None, log)
     except RemoteError as error:
         if has_exited(outcome.output):
             return CallResult(None, None, log)

@@ -287,6 +287,7 @@ def conclusion(name: str, call: Call) -> Callable[..., Any]:
     tables = call.tables
     unsent = call.unsent
     code = call.code
+    allowed = call.setup.allowed
     finish = positions_finisher(name, call)
 
     def conclude(outcome: Outcome, receive: Callable[..., object] | None = None) -> Any:
@@ -294,7 +295,9 @@ def conclusion(name: str, call: Call) -> Callable[..., Any]:
             raise _failure(name, outcome, unsent.versions)
         filters.check(name, outcome.log)
         warn_of_handlers(name, code, outcome.log)
-        value = decode_result(outcome.output, classes, receive=receive, tables=tables, unsent=unsent)
+        value = decode_result(
+            outcome.output, classes, receive=receive, tables=tables, unsent=unsent, allowed=allowed
+        )
         return finish(value, outcome.output)
 
     return conclude

@@ -46,6 +46,7 @@ from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
 from noria.client.resume.option import Changed, run_of
 from noria.functions.preludes.call_setup import call_setup
+from noria.primitives.differences import AllowOption
 from noria.primitives.system.limits import total_cores
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
@@ -97,6 +98,8 @@ class LocalExecutor(Executor):
         The folder for the files that calls write. No existing file is overwritten.
     writes
         The files and folders that calls write. They return to the same paths, and replace older files.
+    allow
+        The differences from this process that do not fail a call, such as ``["FileNotSent"]``.
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`.
     resume
@@ -147,6 +150,7 @@ class LocalExecutor(Executor):
         mp_context: object = None,
         max_tasks_per_child: int | None = None,
         env: Mapping[str, str] | None = None,
+        allow: AllowOption = (),
         **refused: Never,
     ) -> None:
         check_options(ExecutorKind.LOCAL, refused)
@@ -157,7 +161,7 @@ class LocalExecutor(Executor):
         if not 0 < fuel_limit <= FUEL_MAX:
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
         sandbox = SandboxCalls.from_options(
-            call_setup(env, initializer, initargs),
+            call_setup(env, initializer, initargs, allow),
             runtime=runtime,
             packages=packages,
             seed=seed,

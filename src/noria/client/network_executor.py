@@ -39,6 +39,7 @@ from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.concurrency.collector import collector_paused
+from noria.primitives.differences import AllowOption
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.runtimes import SCIENCE, Runtime
@@ -155,6 +156,8 @@ class Executor(BudgetFirst, futures.Executor):
         The folder for the files that calls write. No existing file is overwritten.
     writes
         The files and folders that calls write. They return to the same paths, and replace older files.
+    allow
+        The differences from this process that do not fail a call, such as ``["FileNotSent"]``.
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`. **This lets the
         miners run code on this machine.** See `docs/guide/objects.md`.
@@ -226,6 +229,7 @@ class Executor(BudgetFirst, futures.Executor):
         mp_context: object = None,
         max_tasks_per_child: int | None = None,
         env: Mapping[str, str] | None = None,
+        allow: AllowOption = (),
         **refused: Never,
     ) -> None:
         # Only a process that creates an executor loads the code that captures calls and runs jobs.
@@ -249,7 +253,7 @@ class Executor(BudgetFirst, futures.Executor):
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
         if logs == STDOUT:
             refuse_audit('logs="stdout"', audit)
-        setup = call_setup(env, initializer, initargs)
+        setup = call_setup(env, initializer, initargs, allow)
         sandbox = SandboxCalls.from_options(
             setup,
             runtime=runtime,
@@ -521,6 +525,7 @@ class Executor(BudgetFirst, futures.Executor):
             initializer=options.setup.initializer,
             initargs=options.setup.initargs,
             env=dict(options.setup.env),
+            allow=options.setup.allowed,
         ) as local:
             measured = local._estimate(fn, sample, self._sandbox.files, compare=compare)
         for fuel in (round(measured.fuel.least), round(measured.fuel.most)):

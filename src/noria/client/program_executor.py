@@ -44,6 +44,7 @@ from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.lifecycle.warnings import UnitsWithoutWeight
 from noria.market.requester.status import JobView
 from noria.market.requester.units import make_part
+from noria.primitives.differences import Allowed
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system.limits import total_cores
 from noria.primitives.types import Address
@@ -109,7 +110,8 @@ class ProgramExecutor:
     ) -> None:
         check_options(ExecutorKind.PROGRAM, options)
         is_confidential = options.get("confidential") is not None
-        self._files = ExecutorFiles(files, output, writes, is_confidential=is_confidential)
+        allowed = Allowed.of(options.get("allow"))
+        self._files = ExecutorFiles(files, output, writes, is_confidential=is_confidential, allowed=allowed)
         console = console_for(progress)
         self._streams = RandomStreams(options.get("seed"))
         given = given_program(program)

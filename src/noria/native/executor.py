@@ -72,6 +72,7 @@ from noria.native.native_calls import NativeCalls
 from noria.native.project.choice import choose_project
 from noria.native.retries.record import AttemptRecord
 from noria.native.thread import NativeJobThread
+from noria.primitives.differences import AllowOption
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system import require_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes
@@ -241,6 +242,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
         join: bool = True,
+        allow: AllowOption = (),
         **refused: object,
     ) -> None:
         check_options(ExecutorKind.NATIVE, refused)
@@ -261,7 +263,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         )
         self._conda = CondaChoice(CondaLocks.for_resume(resume, is_local=False), source_of(conda))
         per_call = self._conda.applied_to(per_call)
-        setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
+        setup = call_setup(env, initializer, initargs, allow).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh)
         options = JobOptions(
             node=node,
@@ -367,6 +369,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
         join: bool = True,
+        allow: AllowOption = (),
         **refused: object,
     ) -> Self:
         """Return an executor that uses this machine's jail and this process's packages, and has no ``job``.
@@ -406,7 +409,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         workers = calls_at_once(per_call.header(), max_workers)
         choice = CondaChoice(CondaLocks.for_resume(resume, is_local=True), source_of(conda))
         per_call = choice.applied_to(per_call)
-        setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
+        setup = call_setup(env, initializer, initargs, allow).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh, is_local=True)
         # A fingerprint would not notice that such a package has been rebuilt.
         origins.uses_own_builds = resume is None

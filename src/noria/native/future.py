@@ -48,6 +48,7 @@ from noria.native.retries.outcome import miners_of, name_machines
 from noria.native.retries.record import AttemptRecord
 from noria.native.retries.series import AttemptSeries
 from noria.native.values.returned import appendix_of
+from noria.primitives.differences import is_unallowed
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import memory_size
 from noria.primitives.text import printable
@@ -481,6 +482,9 @@ class NativeFuture(NetworkFuture[T]):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
         except Exception as error:
             files.discard((returned_name(entry) for entry in entries if not is_kept(entry.path, call)), error)
+            if is_unallowed(error) and may_split:
+                # A second run could hide the difference, because a worker keeps what its calls have loaded.
+                raise LongCallFailed(0, error.with_traceback(None)) from None
             # Any call of the unit may have returned a value without an encoding, or printed too much.
             if last is None or isinstance(error, UnencodableValue | TooMuchPrinted):
                 raise

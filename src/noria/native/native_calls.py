@@ -75,6 +75,7 @@ class NativeCalls:
             keeps_tmp=True,
             mirror=bool(mirror),
             project=project.source,
+            allowed=setup.allowed,
         )
         self.files.current.on_miss = project.tell_of_consent
         self.files.current.on_program = project.tell_program

@@ -87,7 +87,7 @@ def decode_output(
             with folders.restoring(stdout):
                 return _raise(stdout, _classes(stdout, code, sourced), imports, folders)
         encoding = _encoding(stdout, appendix)
-        budget = Budget(receive=receive, appended=appendix.value)
+        budget = Budget(receive=receive, appended=appendix.value, allowed=setup.allowed)
         with folders.restoring(encoding):
             value = decode_any(encoding, _classes(encoding, code, sourced).get, VALUE_BYTES_MAX, budget)
     except MalformedValue as error:

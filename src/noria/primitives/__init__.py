@@ -6,7 +6,7 @@ This is the lowest layer, which imports no other package of Noria. Each module c
   Byte strings stay plain `bytes`, and `types` gives them distinct types for the type checker.
 - Text in both directions: `amounts`, `hexes`, `sizes`, `times`, `formatting` and `text`. `decoding` turns
   a user's bytes into text.
-- Errors: `errors` has the base classes.
+- Errors: `errors` has the base classes, and `differences` the option ``allow``.
 - Retries and untrusted input: `backoff`, `json_limits` and `seals`.
 - Other machines: `releases` has the rule that work needs one release on both sides.
 - Inside a user's script: `syntax` parses source without warnings, and `global_generators` imports modules

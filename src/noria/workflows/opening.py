@@ -92,6 +92,7 @@ def _open(workflow: Any, secrets: dict[str, str], common: JobEnvironment | None)
         "connect": listed(settings.connect) or None,
         "env": variables,
         "secrets": secrets,
+        "allow": listed(settings.allow),
         "mirror": True,
         "logs": False,
         "progress": False,

@@ -9,7 +9,7 @@ from multiprocessing import get_context
 import pytest
 from joblib import parallel_config
 
-import noria.joblib  # noqa: F401
+import noria.joblib
 from noria import Executor, LocalExecutor, NativeExecutor, Pool, ProgramExecutor
 from noria.account.wallet import Wallet
 from noria.client.dispatch.options import OPTIONS, ExecutorKind, options_of, why_missing
@@ -110,3 +110,27 @@ def test_a_jail_takes_the_options_of_a_process_pool():
         assert list(executor.map(count, range(8))) == [1, 2] * 4
     with pytest.raises(ValueError, match=r"^max_tasks_per_child must"):
         NativeExecutor.local(max_tasks_per_child=0)
+
+
+@pytest.mark.parametrize("kind", ExecutorKind)
+@pytest.mark.parametrize("allow", [["FileNotFound"], "FileNot", [UserWarning], [3], True])
+def test_only_a_known_difference_can_be_allowed(kind, allow):
+    program = [bytes(32)] if kind is ExecutorKind.PROGRAM else []
+    with pytest.raises(ValueError, match=r"^allow does not know .*: choose from FileNotSent"):
+        CONSTRUCTORS[kind](*program, allow=allow)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("native", [False, True])
+@pytest.mark.parametrize("make", [Pool, partial(parallel_config, "noria")])
+def test_a_difference_is_allowed_by_its_name_or_its_class(make, native):
+    if native:
+        require_jail()
+    with make(
+        local=True, native=native, max_workers=1, allow=["FileNotSent", noria.SandboxWarning]
+    ) as opened:
+        allowed = (opened if make is Pool else opened["backend"]).executor._dispatcher.calls.allowed
+    assert allowed == {"FileNotSent", "SandboxWarning"}
+    allowed.check(noria.FileNotSent, "it lacks a file")
+    with pytest.raises(noria.ImportNotSent, match=r'^it lacks a module\. .*allow=\["ImportNotSent"\]'):
+        allowed.check(noria.ImportNotSent, "it lacks a module")

@@ -29,6 +29,7 @@ from noria.batch.inputs.table_layout import LINES, TableLayout, find_layout
 from noria.batch.inputs.tables import Table
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.batch.unit_io import STDIO
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.errors import BadArgument
 from noria.primitives.formatting import count_of
 
@@ -49,11 +50,14 @@ class InputFormat:
         Table columns to read as text, regardless of their contents.
     decimal
         The table's decimal mark, or None to detect it.
+    allowed
+        The differences of ``--allow``.
     """
 
     encoding: str | None = None
     texts: Sequence[str] = ()
     decimal: str | None = None
+    allowed: Allowed = NOTHING_ALLOWED
 
 
 def parse_input_format(

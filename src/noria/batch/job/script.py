@@ -19,6 +19,7 @@ from noria.client.network_executor import Executor
 from noria.functions.capture.scripts import read_script
 from noria.functions.capture.versions import NATIVE_SCRIPTS, version_warnings
 from noria.market.enclaves.rule import protection_of
+from noria.primitives.differences import Allowed
 
 
 def map_on_miners(
@@ -63,6 +64,7 @@ def map_on_miners(
         writes=writes,
         is_confidential=rule is not None,
         reporter=job.reporter,
+        allowed=Allowed.of(options.get("allow")),
     )
     called = folder.function(source, request.function)
     job.warnings += version_warnings(called.versions, NATIVE_SCRIPTS)

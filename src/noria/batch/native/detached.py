@@ -77,11 +77,14 @@ class DetachedRun(msgspec.Struct, frozen=True):
         attempt is the line's result in this pass, and an earlier one is not.
     stage
         ``left`` once a command has left the calls to the miners, and ``done`` once one has given all results.
+    allow
+        The command's ``--allow``, by which ``noria job collect`` judges the results.
     """
 
     terms: RunTerms
     first_attempts: dict[str, int]
     stage: Literal["new", "left", "done"] = "new"
+    allow: tuple[str, ...] = ()
 
     def save(self, output_dir: Path) -> None:
         """Store the run, so that it survives a power loss."""

@@ -50,6 +50,7 @@ from noria.native.job.installations import drop_line, lines_to
 from noria.native.limits import NativeCallOptions, limits_of
 from noria.native.project.choice import choose_project, continuing, may_see_project
 from noria.native.project.source import ProjectSource
+from noria.primitives.differences import Allowed
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
 from noria.primitives.system import require_linux
 
@@ -209,7 +210,8 @@ def _run_lines(
         if terms is None:
             forget_run(place)
         elif run is None:
-            run = DetachedRun(terms, {line.key: attempt for line, attempt in calls.due if attempt})
+            attempts = {line.key: attempt for line, attempt in calls.due if attempt}
+            run = DetachedRun(terms, attempts, allow=tuple(sorted(Allowed.of(job.options.get("allow")))))
             run.save(place)
         calls.holds_back = run is not None and run.stage == "new"
         is_begun = True
@@ -414,6 +416,7 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         "packages": command.packages,
         "conda": command.conda,
         "max_running": job.options.get("max_running") or least_limit,
+        "allow": job.options.get("allow", ()),
         "progress": False,
         "logs": job.options.get("logs", False),
     }

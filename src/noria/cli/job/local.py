@@ -21,6 +21,7 @@ from noria.client.dispatch.workers import local_workers
 from noria.client.job.settings import JobOptions
 from noria.client.logs.publisher import LogPublisher
 from noria.client.random_streams import RandomStreams, TooFewStreams
+from noria.primitives.differences import Allowed
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
@@ -64,6 +65,7 @@ def run_here(
             script,
             writes=files.writes or (),
             reporter=TERMINAL,
+            allowed=Allowed.of(options.get("allow")),
         )
         if for_programs:
             _run_inputs(files, folder, limits, logs, Halt(halt), as_json=as_json)

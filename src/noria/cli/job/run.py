@@ -13,7 +13,7 @@ import typer
 from noria.cli.job.files import Files
 from noria.cli.job.terms import JobTermOptions
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
-from noria.cli.run.file_options import FormatOptions
+from noria.cli.run.file_options import AllowFlag, FormatOptions, parse_allow
 from noria.cli.shared.command import command
 from noria.cli.shared.node_access import DeveloperOption, amount_option
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
@@ -109,6 +109,7 @@ def run(
     logs: Annotated[
         bool, typer.Option("--logs", help="Show the calls' logs on standard error while they run.")
     ] = False,
+    allow: AllowFlag = None,
     native: CallOptions,
 ) -> None:
     """Run a Python script or a WebAssembly program on miners.
@@ -150,8 +151,9 @@ def run(
     wei = None if budget is None else amount_option(budget, "--budget")
     options = terms.options(seed=seed, public=public, logs=logs)
     options["max_running"] = sweep.jobs
+    options["allow"] = allowed = parse_allow(allow)
     halt = sweep.halt
-    input_format = formats.parse(files.map_file)
+    input_format = formats.parse(files.map_file, allowed)
     if native.native:
         from noria.cli.native.running import run_command
 

@@ -30,7 +30,7 @@ def collect_command(output_dir: Path, fetch: Callable[..., CollectSummary], *, a
     run = read_run(output_dir)
     assert run is not None
     found = None if run.stage == "done" else fetch(output_dir / NAME, output_dir=output_dir.absolute())
-    job = BatchJob(None, {"node": None if found is None else found.node}, TERMINAL)
+    job = BatchJob(None, {"node": None if found is None else found.node, "allow": run.allow}, TERMINAL)
     calls = collect_lines(job, output_dir, run, ending_printer(as_json=as_json))
     note(str(calls))
     if found is not None and found.view.job is not None:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Final, TypeAlias
 
 import typer
 
 from noria.batch.inputs.reading import InputFormat, parse_input_format
+from noria.primitives.differences import Allowed
+from noria.primitives.errors import BadArgument, InvalidOption
 
 FilesOption = Annotated[
     list[str] | None,
@@ -35,6 +37,20 @@ WritesOption = Annotated[
         help="File or folder that calls write. Its files return to the same paths. Repeat for several.",
     ),
 ]
+AllowFlag = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--allow", metavar="NAME", help="Accept the difference that an error names. Repeat for several."
+    ),
+]
+
+
+def parse_allow(names: list[str] | None) -> Allowed:
+    """Return the differences of ``--allow``, or raise `BadArgument`."""
+    try:
+        return Allowed.of(names)
+    except InvalidOption as error:
+        raise BadArgument(error.for_flag()) from None
 
 
 MAP_HELP: Final = (
@@ -68,6 +84,6 @@ class FormatOptions:
     text: TextOption = None
     decimal: DecimalOption = None
 
-    def parse(self, map_file: str | None) -> InputFormat:
+    def parse(self, map_file: str | None, allowed: Allowed) -> InputFormat:
         """Return the format, or raise `BadArgument`."""
-        return parse_input_format(map_file, self.encoding, self.text, self.decimal)
+        return replace(parse_input_format(map_file, self.encoding, self.text, self.decimal), allowed=allowed)

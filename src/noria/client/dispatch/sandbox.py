@@ -48,7 +48,9 @@ class SandboxCalls:
     ) -> Self:
         """Validate the options. `noria.Executor` documents them and their errors."""
         streams = RandomStreams(seed, is_sealed=is_confidential)
-        executor_files = ExecutorFiles(files, output, writes, is_confidential=is_confidential)
+        executor_files = ExecutorFiles(
+            files, output, writes, is_confidential=is_confidential, allowed=setup.allowed
+        )
         has_folder = files is not None or executor_files.saves_files
         room = SEALED_FOLDER_BYTES_MAX if is_confidential else VALUES_BYTES_MAX
         choice = RuntimeChoice(

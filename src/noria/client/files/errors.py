@@ -23,7 +23,7 @@ class FileChanged(Error, RuntimeError):
         )
 
 
-class FileNotSent(CastsDoubt, UserWarning):
+class FileNotSent(CastsDoubt, Error, UserWarning):
     """A function looks for a file that exists on this machine, but is not sent with the call."""
 
 

@@ -23,6 +23,7 @@ from noria.market.requester.verification import policy
 from noria.market.requester.verification.policy import SAMPLE
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
+from noria.primitives.differences import AllowOption
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import FUEL_MAX, Address, Wei
 from noria.work.runtimes import SCIENCE, Runtime, pinned
@@ -62,6 +63,7 @@ class JobOptions(TypedDict, total=False):
     seed: int | None
     logs: Logs
     max_running: int | None
+    allow: AllowOption
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,6 +17,7 @@ from noria.functions.capture.large.refusals import is_too_much
 from noria.functions.capture.recipes import sent_from
 from noria.functions.capture.state.callers import in_this_context
 from noria.market.requester.errors import UnitRefused
+from noria.primitives.differences import is_unallowed
 from noria.primitives.errors import Error
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.kinds import UnencodableValue
@@ -202,7 +203,8 @@ class ChunkFuture(Future[Chunk]):
 
     def _may_split(self, calls: list[Arguments], error: BaseException, *curable: type) -> bool:
         is_too_large = isinstance(error, ArchiveTooLarge | TooMuchPrinted) or is_too_much(error)
-        return len(calls) > 1 and (is_too_large or (not self._is_fixed and isinstance(error, curable)))
+        is_curable = isinstance(error, curable) or is_unallowed(error)
+        return len(calls) > 1 and (is_too_large or (not self._is_fixed and is_curable))
 
     def _split(self, calls: list[Arguments], parts: int = 2) -> None:
         self._left[:0] = [calls[start:end] for start, end in equal_ranges(len(calls), parts)]

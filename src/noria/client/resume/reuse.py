@@ -23,6 +23,7 @@ from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
 from noria.client.resume.tier import ObservedProject
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.differences import is_unallowed
 from noria.work.errors import MalformedResult
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import ChunkUnavailable
@@ -34,6 +35,7 @@ DAMAGED: Final = "damage in the folder"
 UNKNOWN_CODE: Final = "a class or function that cannot be found"
 DELETED: Final = "missing files"
 OUTDATED: Final = "changes in the project"
+UNALLOWED: Final = "a difference that is not allowed"
 REORDERED: Final = "another order of a set"
 
 Neighbours: TypeAlias = Mapping[int, Sequence[object]]
@@ -230,6 +232,10 @@ class StoredValues:
             return _ReuseRejection(UNKNOWN_CODE)
         except ChunkUnavailable:
             return _ReuseRejection(DAMAGED)
+        except Warning as error:
+            if not is_unallowed(error):
+                raise
+            return _ReuseRejection(UNALLOWED)
         values = values_of(finished.shape, decoded.value, len(finished.calls))
         return _DecodedUnit(
             finished,

@@ -11,13 +11,14 @@ from types import FunctionType, MethodType
 from typing import Final
 
 from noria.functions.capture.recipes import FreshLock
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed, AllowOption
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system.environment import ENV_BYTES_MAX, ENV_COUNT_MAX
 
 
 @dataclass(frozen=True, slots=True)
 class CallSetup:
-    """The validated options ``env``, ``secrets``, ``initializer`` and ``initargs``.
+    """The validated options ``env``, ``secrets``, ``initializer``, ``initargs`` and ``allow``.
 
     Attributes
     ----------
@@ -31,6 +32,7 @@ class CallSetup:
     initializer: Callable[..., object] | None = None
     initargs: tuple[object, ...] = ()
     secret_names: frozenset[str] = frozenset()
+    allowed: Allowed = NOTHING_ALLOWED
 
     @property
     def secrets(self) -> dict[str, str]:
@@ -54,7 +56,10 @@ NO_SETUP: Final = CallSetup()
 
 
 def call_setup(
-    env: Mapping[str, str] | None, initializer: Callable[..., object] | None, initargs: Iterable[object]
+    env: Mapping[str, str] | None,
+    initializer: Callable[..., object] | None,
+    initargs: Iterable[object],
+    allow: AllowOption = (),
 ) -> CallSetup:
     """Validate an executor's options, or raise `InvalidOption` or `TypeError`."""
     if initializer is not None and not callable(initializer):
@@ -72,7 +77,8 @@ def call_setup(
     if _shares_lock_of_bars(initializer):
         initializer = None
         arguments = ()
-    return CallSetup(() if env is None else _variables(env), initializer, _with_own_locks(arguments))
+    variables = () if env is None else _variables(env)
+    return CallSetup(variables, initializer, _with_own_locks(arguments), allowed=Allowed.of(allow))
 
 
 def _with_own_locks(arguments: tuple[object, ...]) -> tuple[object, ...]:

@@ -21,6 +21,7 @@ from noria.functions.results.gaps import advice_on_gap
 from noria.functions.results.misses import NOTHING_UNSENT, UnsentState
 from noria.functions.results.notices import MISSED
 from noria.functions.results.parts import ClassOf, decode_any, local_errno, new_instance, set_attributes
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.errors import Error
 from noria.primitives.text import printable
 from noria.work.errors import MalformedResult
@@ -87,6 +88,7 @@ def decode_result(
     receive: Callable[..., object] | None = None,
     tables: Mapping[str, type] = NONE,
     unsent: UnsentState = NOTHING_UNSENT,
+    allowed: Allowed = NOTHING_ALLOWED,
 ) -> Any:
     """Return the function's result, or raise its exception.
 
@@ -100,7 +102,7 @@ def decode_result(
         Maximum size of the output, in bytes.
     receive
         Makes the stand-in for each pickled object. Without it, a pickle is malformed.
-    tables, unsent
+    tables, unsent, allowed
         Those of the `Call`.
 
     Raises
@@ -121,7 +123,7 @@ def decode_result(
         raise MalformedResult(
             "malformed result: the header is wrong; did the function write to descriptor 1?"
         )
-    budget = Budget(receive=receive, tables=tables, on_miss=unsent.listener())
+    budget = Budget(receive=receive, tables=tables, on_miss=unsent.listener(), allowed=allowed)
     try:
         if kind != b"X":
             _warn_of_error_texts(body)

@@ -10,6 +10,7 @@ from pathlib import PurePosixPath
 from typing import Any, Final
 
 from noria.functions.results.tables import large_frame, own_table
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.work import science_forms
 from noria.work.guest import extensions
 from noria.work.guest.decoder import MalformedValue
@@ -59,6 +60,8 @@ class Budget:
     """The user's subclasses of pandas' tables, which only `own_table` may instantiate."""
     on_miss: Callable[[str], None] | None = None
     """Gets each notice of what the call looked for in vain."""
+    allowed: Allowed = NOTHING_ALLOWED
+    """The differences that do not fail the call."""
     same: dict[int, tuple[object, int]] = field(default_factory=dict)
     """The repeated objects of a pool's result by their numbers, each with the length of its encoding."""
 

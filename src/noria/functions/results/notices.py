@@ -7,6 +7,8 @@ from typing import Final
 
 from noria.functions.results.doubts import CastsDoubt
 from noria.functions.results.gaps import GAP, warning_of_gap
+from noria.primitives.differences import Allowed
+from noria.primitives.errors import Error
 from noria.primitives.voice import warn
 from noria.work.guest.decoder import MalformedValue
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
@@ -14,11 +16,11 @@ from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
 MISSED: Final = "missed: "
 
 
-class SandboxWarning(CastsDoubt, RuntimeWarning):
+class SandboxWarning(CastsDoubt, Error, RuntimeWarning):
     """The result of a call may differ from the one on your machine. The message names the cause."""
 
 
-def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -> bytes:
+def without_notices(data: bytes, allowed: Allowed, on_miss: Callable[[str], None] | None = None) -> bytes:
     """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`.
 
     The watchers of `state_guest` and `globals_guest` each write a list, whose notices go to `on_miss`.
@@ -28,13 +30,17 @@ def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -
     third, data = split_notices(data)
     for notice in (*first, *second, *third):
         if notice.startswith(GAP):
-            if text := warning_of_gap(notice):
-                warn(text, SandboxWarning)
+            _judge_gap(notice, allowed)
         elif not notice.startswith(MISSED):
             warn(notice, SandboxWarning)
         elif on_miss is not None:
             on_miss(notice)
     return data
+
+
+def _judge_gap(notice: str, allowed: Allowed) -> None:
+    if (text := warning_of_gap(notice)) and SandboxWarning.__name__ not in allowed:
+        warn(text, SandboxWarning)
 
 
 def split_notices(data: bytes) -> tuple[list[str], bytes]:

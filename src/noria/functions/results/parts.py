@@ -117,7 +117,7 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES, budget: B
         If a part cannot be restored exactly.
     """
     budget = budget or Budget()
-    data = without_notices(data, budget.on_miss)
+    data = without_notices(data, budget.allowed, budget.on_miss)
     if data[:1] != EXTENDED:
         return decode_within(budget, data, class_of, limit=limit)
     outer = decode(data[1:], limit=limit)
