@@ -104,11 +104,11 @@ def test_an_endless_loop_runs_out_of_fuel(executor: LocalExecutor) -> None:
 
 
 @pytest.mark.long
-def test_endless_printing_runs_out_of_fuel_and_keeps_the_beginning(executor: LocalExecutor) -> None:
+def test_endless_printing_runs_out_of_fuel_and_keeps_a_bounded_log(executor: LocalExecutor) -> None:
     future = executor.submit(tasks.chatter)
     with pytest.raises(OutOfFuel) as raised:
         future.result(PATIENCE)
-    assert future.log.index("\n[noria: the log ends here") == 65_536
+    assert future.log.count("bytes are missing here]") == 1
     (note,) = raised.value.__notes__
     assert note.startswith("The last lines that it printed:\nxxx")
     assert len(note) < 1000

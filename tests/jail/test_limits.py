@@ -14,6 +14,7 @@ from noria.jail.protocol.hints import LINK_VARIABLE
 from noria.market.call_usage import without_usage
 from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
+from tests.work.test_logs import check_clipped
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20
@@ -169,10 +170,8 @@ def test_an_output_that_cannot_travel_ends_the_call(bench, script, reason):
 
 def test_a_long_log_keeps_its_start_and_its_end(bench):
     log = bench.run("seq 300000 >&2").log
-    assert len(log) == 64 << 10
-    assert log.startswith(b"1\n2\n")
-    assert without_usage(log).endswith(b"299999\n300000\n")
-    assert log.count(b"[...]") == 1
+    assert 63 << 10 < len(log) < 64 << 10
+    check_clipped(without_usage(log), b"".join(b"%d\n" % number for number in range(1, 300_001)))
 
 
 def test_a_run_says_when_its_time_limit_ends(bench):

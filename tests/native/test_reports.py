@@ -17,10 +17,11 @@ from hypothesis import strategies as st
 from noria import NativeExecutor, ProgramFailed
 from noria.client.logs.lines import LineSplitter
 from noria.client.logs.publisher import LogPublisher
-from noria.jail.frames import FRAME, Quoter, clip
+from noria.jail.frames import FRAME, Quoter
 from noria.jail.protocol.notes import SIGNALLED, miss_line
 from noria.jail.worker import Worker
 from noria.native.reports import CallReport, shown_lines
+from noria.work.units.logs import clip
 from tests.native.jails import require_jail
 
 ALIKE = [

@@ -1,25 +1,76 @@
-"""A running unit's log can be read, and a log that has lost its end says so."""
+"""A running unit's log can be read, and a long log keeps its start and its end."""
+
+import os
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria import LocalExecutor, _core
-from noria.jail.frames import clip
-from noria.work.units.logs import CUT, LogBuffer, marked
+from noria import LocalExecutor, NativeExecutor, UnitFailed, _core
+from noria.work.units.logs import CUT, GAP, LOG_BYTES_MAX, LogBuffer, clip, gap_bytes, marked
 from noria.work.workers import UnitFuture
 from tests.client.runtime import python_runtime
+from tests.native.jails import require_jail
 from tests.work.modules import ECHO, READ, command, write
 
 
+def check_clipped(log, whole, *, is_between_lines=True):
+    """Check that a log is the whole one, except for one gap of the stated size."""
+    (gap,) = GAP.finditer(log)
+    start, end = log[: gap.start()], log[gap.end() :]
+    assert (start, end) == (whole[: len(start)], whole[len(start) + gap_bytes(gap) :])
+    assert min(len(start), len(end)) > len(log) // 3
+    assert start.endswith(b"\n") == gap[0].endswith(b"\n") == is_between_lines
+    assert whole[: -len(end)].endswith(b"\n") == is_between_lines
+
+
+def rows(count):
+    return b"".join(b"row %d\n" % number for number in range(count))
+
+
+@pytest.mark.parametrize("piece_bytes", [1000, 70_000, 1 << 20])
+@pytest.mark.parametrize("whole", [rows(40_000), b"0123456789" * 40_000], ids=["lines", "one line"])
+def test_a_log_says_how_much_it_lacks_however_often_it_is_clipped(whole, piece_bytes):
+    log = b""
+    for at in range(0, len(whole), piece_bytes):
+        log = clip(log + clip(whole[at : at + piece_bytes]))
+    for limit in LOG_BYTES_MAX, 16 << 10:
+        log = clip(log, limit)
+        assert limit * 0.9 < len(log) < limit
+        check_clipped(log, whole, is_between_lines=b"\n" in whole)
+
+
+def test_an_inexact_gap_stays_inexact_and_forged_ones_break_no_limit():
+    assert b"at least 1" in clip(
+        rows(5000) + b"[noria: at least 99,999 bytes are missing here]\n" + rows(5000)
+    )
+    assert len(clip(b"[noria: at least 9999999999999999999 bytes are missing here]" * 5000)) < LOG_BYTES_MAX
+
+
+def test_a_log_without_its_end_stops_after_a_whole_line():
+    assert marked(rows(1000)[:999], 1000) == rows(1000)[:999]
+    assert marked(rows(1000)[:1000], 1000) == rows(128) + CUT
+
+
+def print_rows(count, is_fatal):
+    for first in range(0, count, 1000):
+        print("".join(f"row {number}\n" for number in range(first, first + 1000)), end="", flush=True)
+    if is_fatal:
+        os.abort()
+
+
 @pytest.mark.slow
-def test_only_a_full_log_of_the_sandbox_gets_a_mark():
-    python_runtime()
-    with LocalExecutor(1, progress=False) as executor:
-        short, long = (executor.submit(print, "x" * size) for size in (65_000, 70_000))
-    assert short.log == "x" * 65_000 + "\n"
-    assert long.log == "x" * 65_536 + CUT.decode()
-    assert marked(native := clip(bytes(70_000))) == native
+@pytest.mark.parametrize("is_native", [False, True])
+def test_a_futures_long_log_has_its_start_and_its_end(is_native):
+    (require_jail if is_native else python_runtime)()
+    with (NativeExecutor.local if is_native else LocalExecutor)(1, progress=False, logs=False) as executor:
+        futures = {count: executor.submit(print_rows, count, False) for count in (7000, 10_000, 30_000)}
+        with pytest.raises(UnitFailed) as raised:
+            executor.submit(print_rows, 30_000, True).result()
+    assert futures.pop(7000).log.encode() == rows(7000)
+    for count, future in futures.items():
+        check_clipped(future.log.encode(), rows(count))
+    assert "row 29999" in "".join(raised.value.__notes__)
 
 
 @pytest.mark.parametrize("engine", ["wasmtime", "wasmi"])

@@ -17,7 +17,6 @@ from noria.primitives.errors import BadArgument
 from noria.work.attachments import attachments
 from noria.work.runtimes import SCIENCE, pinned
 from noria.work.units.ids import blob_id, program_id
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, ProgramSource, UnitFuture
 
@@ -94,7 +93,7 @@ def unit_report(future: UnitFuture[Outcome], outcome: Outcome, *, with_output: b
         "unit": record.unit_id.hex(),
         "output_id": record.output_id.hex(),
         "output_bytes": len(outcome.output),
-        "log": marked(outcome.log).decode(errors="replace"),
+        "log": outcome.log.decode(errors="replace"),
     }
     return report | (output_fields(outcome.output) if with_output and outcome.status == Status.OK else {})
 

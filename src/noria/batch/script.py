@@ -24,7 +24,6 @@ from noria.functions.results.decode import (
 )
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.work.runtimes import ensure_installed
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, ProgramSource
 
@@ -106,7 +105,7 @@ def decode_outcome(
     outcome: Outcome, versions: Collection[VersionPair] = (), allowed: Allowed = NOTHING_ALLOWED
 ) -> CallResult:
     """Decode a unit's outcome into a result or a failure, whose traceback names the `versions`."""
-    log = marked(outcome.log).decode(errors="replace")
+    log = outcome.log.decode(errors="replace")
     if outcome.status != Status.OK:
         name = outcome.status.name.title().replace("_", "")
         return CallResult(

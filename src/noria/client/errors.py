@@ -6,7 +6,6 @@ from typing import Final
 
 from noria.primitives.errors import Error
 from noria.primitives.text import printable
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 
 LOG_LINES: Final = 5
@@ -108,7 +107,7 @@ def failure(
     message: str = "",
 ) -> UnitFailed:
     """Return the error for a failed call or WebAssembly program, with the last lines of its log as a note."""
-    text = printable(marked(log).decode("utf-8", errors="replace"))
+    text = printable(log.decode("utf-8", errors="replace"))
     lines = [line[:LINE_LENGTH] for line in text.splitlines()[-LOG_LINES:]]
     last = lines[-1] if lines else "the log is empty"
     kind = KINDS.get(status, ProgramFailed)

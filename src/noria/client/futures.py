@@ -15,7 +15,6 @@ from noria.client.returned_objects import second_input
 from noria.functions.preludes.file_setup import with_file_setup
 from noria.primitives.text import printable
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Receipt
 from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord, WorkerPool
 
@@ -96,13 +95,13 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
 
     @property
     def log(self) -> str:
-        """The function's printed output, truncated to 64 KiB, with control characters escaped.
+        """The function's printed output, with control characters escaped. Above 64 KiB, it lacks its middle.
 
-        While the call runs, and if it never completes, this is the last 64 KiB that have arrived.
+        While the call runs, and if it never completes, this is what has arrived.
         """
         if self.record is None and (live := self._live_log) is not None:
             return live.text
-        return printable(marked(self._known().log).decode("utf-8", errors="replace"))
+        return printable(self._known().log.decode("utf-8", errors="replace"))
 
     @property
     def fuel(self) -> int:

@@ -14,7 +14,6 @@ from noria.market.requester.errors import UnitRefused
 from noria.primitives.text import printable
 from noria.primitives.types import Wei
 from noria.work.files.source import ChunkUnavailable
-from noria.work.units.logs import marked
 from noria.work.workers import Outcome, ProgramSource
 
 if TYPE_CHECKING:
@@ -65,14 +64,14 @@ class NetworkFuture(ShownFuture[T]):
 
     @property
     def log(self) -> str:
-        """The function's printed output, truncated to 64 KiB, with control characters escaped.
+        """The function's printed output, with control characters escaped. Above 64 KiB, it lacks its middle.
 
-        While the call runs, and if it never completes, this is the last 64 KiB that have arrived.
+        While the call runs, and if it never completes, this is what has arrived.
         """
         if (live := self.live_log) is not None:
             return live.text
         self._known()
-        return printable(marked(self._log).decode("utf-8", errors="replace"))
+        return printable(self._log.decode("utf-8", errors="replace"))
 
     @property
     def files(self) -> dict[str, bytes]:

@@ -17,6 +17,7 @@ from noria.work.pool import channel, process
 from noria.work.pool.channel import Frame
 from noria.work.runtimes import installed
 from noria.work.units.ids import blob_id
+from noria.work.units.logs import LOG_BYTES_MAX, marked
 from noria.work.units.receipts import Status
 
 REQUEST_FUEL: Final = 10**10
@@ -166,9 +167,10 @@ class _Worker(process.Worker):
             scripts=scripts,
         )
         self.used = None if scripts else app.program
+        printed = marked(outcome.log, LOG_BYTES_MAX)
 
         def failed(status: int, reason: object = "") -> Frame:
-            return Frame(channel.DONE, status, outcome.fuel, second=outcome.log + str(reason).encode())
+            return Frame(channel.DONE, status, outcome.fuel, second=printed + str(reason).encode())
 
         if outcome.status != Status.OK:
             return failed(outcome.status)
@@ -182,7 +184,7 @@ class _Worker(process.Worker):
             return failed(Status.OUTPUT_LIMIT, f"the state is full: {error}")
         cause = output.outdates(app.start, state, read) if app.start else None
         is_due = cause is not None
-        log = outcome.log + (_about_restart(cause) if cause else b"")
+        log = printed + (_about_restart(cause) if cause else b"")
         if not scripts or request.status == START:
             for data in output.chunks.values():
                 self.channel.send(Frame(channel.OUTPUT, first=data))

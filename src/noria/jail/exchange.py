@@ -32,7 +32,7 @@ from noria.work.files.manifest import (
     InvalidFolder,
 )
 from noria.work.units.ids import BlobId, blob_id
-from noria.work.units.logs import OnLog
+from noria.work.units.logs import OnLog, clip
 from noria.work.units.receipts import Status
 
 COPY_SECONDS: Final = 1800
@@ -41,7 +41,7 @@ PAUSE_SECONDS_MAX: Final = 5
 """A longer gap between two checks counts as this long: the node was stopped, and the call may have ended."""
 HANDLER_MILLISECONDS: Final = 10
 """A call's signal handlers are first looked for after this time, which spares the shortest calls the cost."""
-STDOUT_IN_LOG_BYTES: Final = 4096
+STDOUT_IN_LOG_BYTES: Final = 8 << 10
 REASON_BYTES_MAX: Final = 1024
 _SIGNALS: Final = {number.value: number.name for number in signal.Signals}
 
@@ -103,7 +103,7 @@ class Exchange:
     def whole_log(self) -> bytes:
         """The log, then the `notes`, and a line if the call got its signal. No output can push these out."""
         signalled = f"\n{SIGNALLED}\n".encode() if self.is_signalled else b""
-        return frames.clip(self.log + (self._tails or b"") + self.notes + signalled)
+        return clip(self.log + (self._tails or b"") + self.notes + signalled)
 
     @property
     def limit_ends_at(self) -> float:
@@ -207,7 +207,7 @@ class Exchange:
                     raise JailBroken("the jail has sent an invalid usage")
                 self.used = frame[1]
             elif frame[0] == frames.LOG:
-                self.log = frames.clip(self.log + frame[1])
+                self.log = clip(self.log + frame[1])
                 if self._on_log is not None:
                     self._on_log(self._logged_bytes, frame[1])
                 self._logged_bytes += len(frame[1])
@@ -241,8 +241,8 @@ class Exchange:
             raise JailBroken("the jail has sent an invalid exit code")
         if self._call.command:
             # Many programs print their errors there.
-            end = frames.Quoter().quote(bytes(stdout[-STDOUT_IN_LOG_BYTES:]), is_last=True)
-            self.log = frames.clip(end + self.log)
+            end = frames.Quoter().quote(clip(bytes(stdout), STDOUT_IN_LOG_BYTES), is_last=True)
+            self.log = clip(end + self.log)
         code = int(frame[1])
         reason = f"exit code {code}" if code >= 0 else f"signal {_SIGNALS.get(-code, -code)}"
         return Status.FAILED, reason.encode()

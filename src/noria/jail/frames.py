@@ -19,7 +19,6 @@ ORDER, STARTED, STDOUT, LOG, ENDED, FILE, CHUNK, DONE, SIGNALLED, USED, LINKS, B
 USAGE = struct.Struct("<QQQ")
 """USED holds the processor's microseconds for all calls so far, and the two sizes of `ProcessLedger`."""
 FRAME_BYTES_MAX = 1 << 20
-LOG_BYTES_MAX = 64 << 10
 SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
 UNFIT = "unfit "
@@ -34,13 +33,6 @@ LOST = "noria: incomplete files: "
 GONE = "noria: looked for inputs "
 """Begins a line with `WorkingFolder.notes`, in the form of `bootstrap.lookups`. Only the worker sees what
 other programs remove."""
-_GAP = b"\n[...]\n"
-
-
-def clip(log: bytes) -> bytes:
-    """Return a log, or its start and its end if it is too long."""
-    half = LOG_BYTES_MAX // 2
-    return log if len(log) <= LOG_BYTES_MAX else log[:half] + _GAP + log[len(_GAP) - half :]
 
 
 class Quoter:

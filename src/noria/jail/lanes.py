@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import MachineFailure
-from noria.jail import frames
 from noria.jail.connections.call_relay import CallRelay
 from noria.jail.cores import claim_cores
 from noria.jail.driver.support import DriverJail
@@ -39,6 +38,7 @@ from noria.jail.waiting import bounded_tick
 from noria.jail.watch import DISK_REASON, Watch
 from noria.work.files.manifest import EMPTY_FOLDER, InvalidFolder
 from noria.work.files.source import FolderSource
+from noria.work.units.logs import clip
 from noria.work.units.receipts import Status
 
 WAITING: Final = "waiting for its client's files"
@@ -174,12 +174,12 @@ class OpenJail:
             with suppress(FileNotFoundError):
                 os.truncate(order.spool, sum(earlier.chunks.values()))
             notice = f"\nnoria: the files are not kept, because {limit.reason}\n".encode()
-            return replace(ended, log=frames.clip(ended.log + notice)), False
+            return replace(ended, log=clip(ended.log + notice)), False
         if files.entries:
             ended = replace(ended, output=with_checkpoint(ended.status, ended.output, files))
         if has_failed:
             tails = reported_tail_lines(spooled(files, order.spool), order.call.folder)
-            ended = replace(ended, log=frames.clip(ended.log + tails))
+            ended = replace(ended, log=clip(ended.log + tails))
         return ended, is_reusable and not server.has_open_files
 
     def _attempt(self, order: QueuedCall, *, needs_new_runner: bool = False) -> tuple[Ended, bool]:
@@ -208,7 +208,7 @@ class OpenJail:
             saved, notice = spool_kept_files(jail, call, exchange, order.spool, saved, storage_bytes)
             log += notice
         output = with_checkpoint(ended.status, ended.output, saved) if saved.entries else ended.output
-        return replace(ended, output=output, log=frames.clip(log)), False
+        return replace(ended, output=output, log=clip(log)), False
 
     def _exchange(self, order: QueuedCall, exchange: Exchange) -> tuple[Ended, bool]:
         call = order.call

@@ -36,6 +36,7 @@ from noria.primitives.machine.priority import lower_session
 from noria.primitives.system import is_linux
 from noria.primitives.text import mask_unprintable
 from noria.work.errors import NodeFault
+from noria.work.units import logs
 
 TICK_SECONDS: Final = 0.25
 AHEAD_BYTES: Final = 4096
@@ -100,7 +101,7 @@ def remove_folder(folder: Path) -> None:
 
 def worker_sources(package: str) -> dict[str, bytes]:
     """Return the files of the worker's modules, for the folder `package` among a jail's own files."""
-    modules = copies, declared, frames, working_folder, project_folder, runner, worker
+    modules = copies, declared, frames, logs, working_folder, project_folder, runner, worker
     files = (Path(str(module.__file__)) for module in modules)
     return {f"{package}/__init__.py": b""} | {f"{package}/{file.name}": file.read_bytes() for file in files}
 

@@ -50,11 +50,11 @@ from .frames import (
     USAGE,
     USED,
     Quoter,
-    clip,
     framed,
     receive,
     send,
 )
+from .logs import clip
 from .project_folder import HAS_PROJECT
 from .runner import GRACE_SECONDS, open_files, run_afresh, serve_python
 

@@ -15,7 +15,6 @@ MARK: Final = "noria: looked for usage "
 """Stored results have lines with these words, so they cannot change."""
 JOINED_MARK: Final = "noria: earlier calls of the unit: "
 """Begins the first line in the log of a unit with joined calls. See `noria.jail.protocol.joined`."""
-_JOINED: Final = re.compile(rf"\A\n{JOINED_MARK}.*\n".encode())
 _LINE: Final = re.compile(rf"\n{MARK}([0-9]{{1,15}}) ([0-9]{{1,15}})\n".encode())
 
 
@@ -44,8 +43,8 @@ def usage_in(log: bytes, program: ProgramId | None = None) -> CallUsage:
 
 
 def without_usage(log: bytes) -> bytes:
-    """Return a log without the lines of its usage, and of its unit's earlier calls."""
-    return _LINE.sub(b"", _JOINED.sub(b"", log))
+    """Return a log without the lines of its usage."""
+    return _LINE.sub(b"", log)
 
 
 def without_last_usage(log: bytes) -> bytes:

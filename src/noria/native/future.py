@@ -27,7 +27,6 @@ from noria.client.network_futures import NetworkFuture
 from noria.jail.connections.repeats import REPEATED
 from noria.jail.declared import LISTING
 from noria.jail.folder import LINKS_LOST
-from noria.jail.frames import clip
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.notes import LARGE_HOME, REFUSED, ZONED
 from noria.jail.protocol.outputs import has_folder, is_kept, split_output, split_result
@@ -59,6 +58,7 @@ from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.reports import split_prints
+from noria.work.units.logs import clip
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 

@@ -226,7 +226,12 @@ def agreed_log(logs: Sequence[bytes]) -> bytes:
 
 def without_reports(log: bytes) -> bytes:
     """Return only the `CallReport.text` of a log."""
-    return _unquoted(_HIDDEN.sub(b"", log))
+    return _unquoted(quoted_text(log))
+
+
+def quoted_text(log: bytes) -> bytes:
+    """Return a log without its hidden reports. No printed line looks like one, even if it is read again."""
+    return _HIDDEN.sub(b"", log)
 
 
 def shown_lines(part: bytes) -> bytes:

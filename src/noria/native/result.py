@@ -10,9 +10,11 @@ from typing import Final
 
 from noria.client.logs.masking import masked
 from noria.functions.results.decode import has_raised
+from noria.jail.protocol.joined import CALLS_MAX, split_earlier
 from noria.jail.protocol.project import REPORT, InvalidProjectMessage, ProjectReport, decode_project_report
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap.misses import KINDS, MISSED
+from noria.native.reports import quoted_text
 from noria.work.carried.print_guest import with_prints
 from noria.work.errors import MalformedResult
 from noria.work.files.source import FolderSource
@@ -41,6 +43,15 @@ class NativeResult(VerifiedResult):
 
     files: FolderSource | None = field(default=None, repr=False, compare=False)
     release: Callable[[], None] = field(default=lambda: None, repr=False, compare=False)
+
+    def call_logs(self) -> list[bytes]:
+        """Return the log of each call that the unit has run, with its lines still quoted."""
+        found = None
+        # The calls' futures report this error.
+        with suppress(MalformedResult):
+            found = split_earlier(self.log, CALLS_MAX)
+        earlier, last = found or ([], self.log)
+        return [quoted_text(log) for log in (*(each.log for each in earlier), last)]
 
 
 def masked_log(log: bytes, secrets: tuple[str, ...]) -> bytes:

@@ -1,19 +1,33 @@
 """The journal's lines, and the commands that show logs."""
 
+import asyncio
 import json
 from contextlib import closing
+from dataclasses import astuple, replace
 
 import pytest
 
 from noria.client.logs import store
 from noria.client.logs.following import follow_entries, last_lines
 from noria.client.logs.store import LogWriter, read_entries
+from noria.jail.protocol.joined import EarlierOutcome, pack_earlier
+from noria.jail.protocol.outputs import pack_output
+from noria.market.call_usage import CallUsage
+from noria.market.requester import journal_writer
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.status import JobView
+from noria.market.requester.unit_listing import UnitKey
+from noria.native.bootstrap.lookups import SOUGHT
+from noria.native.result import NativeResult
+from noria.operate.web import jobs
+from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.units.logs import CUT, clip
 from tests.cli.command import file_with, noria, noria_here
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
-from tests.pages.journals import writer_for
+from tests.pages.journals import result_of, writer_for
 from tests.work.modules import ECHO
+from tests.work.test_logs import check_clipped, rows
 
 
 @pytest.fixture
@@ -55,6 +69,41 @@ def test_a_follower_gets_each_entry_once_until_the_program_leaves(journal, capsy
     assert "add --follow" in noria_here(capsys, "job", "logs").stderr
 
 
+def stored_logs(journal, capsys, result):
+    """Return a unit's log as `noria job logs` shows it, and as the job's page reads it."""
+    writer = writer_for(journal)
+    writer.keep(result)
+    is_native = isinstance(result, NativeResult)
+    writer.write(lambda: JobView("closed", "", "1", "1", 1, 1, job=12, is_native=is_native), force=True)
+    shown = json.loads(noria_here(capsys, "job", "logs", "--json").stdout)["log"]
+    return shown, asyncio.run(jobs.log(None, writer.row, UnitKey(2, 0, 1)))
+
+
+def test_the_journal_keeps_the_start_and_the_end_of_a_log(journal, capsys):
+    shown, on_page = stored_logs(journal, capsys, replace(result_of(1), log=clip(rows(30_000))))
+    check_clipped(shown.encode(), rows(30_000))
+    assert on_page == shown
+
+
+def test_the_journal_keeps_the_log_of_each_joined_call_without_reports(journal, capsys):
+    report = f"\n{SOUGHT}eJ{'A' * 20_000}\n".encode()
+    output = pack_output(b"", EMPTY_FOLDER)
+    logs = b"one\n", b"", b"unfinished", b"\0noria: missed []\n"
+    earlier = pack_earlier([EarlierOutcome(1, output, log + CallUsage(1, 1).line()) for log in logs])
+    result = NativeResult(*astuple(result_of(1)))
+    result = replace(result, replicas=result_of(1).replicas, log=earlier + rows(3000) + report)
+    shown, on_page = stored_logs(journal, capsys, result)
+    start = "one\nunfinished\nnoria: missed []\n"
+    assert shown.startswith(start)
+    check_clipped(shown.removeprefix(start).encode(), rows(3000))
+    assert on_page == shown
+
+
+def test_a_log_that_an_earlier_release_has_cut_ends_with_a_whole_line(journal, capsys, monkeypatch):
+    monkeypatch.setattr(journal_writer, "_stored_log", lambda _: rows(3000)[: 16 << 10])
+    assert set(stored_logs(journal, capsys, result_of(1))) == {(rows(1934) + CUT).decode()}
+
+
 def test_lines_that_cannot_be_stored_leave_a_marked_gap(journal, tmp_path):
     places = iter([journal.path, tmp_path / "no" / "folder", journal.path])
     writer = LogWriter(lambda: (next(places), 1))
@@ -63,7 +112,7 @@ def test_lines_that_cannot_be_stored_leave_a_marked_gap(journal, tmp_path):
         writer.flush()
     assert [entry.text for entry in follow_entries(journal, 1)] == [
         "a",
-        "[noria: lines are missing here]",
+        "[noria: up to 84 bytes are missing here]",
         "c",
     ]
 

@@ -13,13 +13,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.client.logs.call_log import AGAIN, BEHIND
-from noria.client.logs.lines import LINE_BYTES_MAX, MISSING, LineSplitter
+from noria.client.logs.lines import LINE_BYTES_MAX, LineSplitter
 from noria.client.logs.publisher import LogPublisher
 from noria.market.messages import LogPiece, MalformedWorkMessage, Tailed
 from noria.market.requester.assignment import log_poller
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
 from noria.native.reports import shown_lines
-from noria.work.units.logs import LogBuffer
+from noria.work.units.logs import GAP, LogBuffer, clip
 
 UNIT = b"unit"
 LONG = b"".join(b"line %d\n" % number for number in range(20_000))
@@ -32,6 +32,10 @@ def new_log():
 def all_lines(log):
     log.close()
     return log.take_lines()
+
+
+def missing(size_bytes):
+    return f"[noria: at least {size_bytes:,} bytes are missing here]"
 
 
 def line_of(note):
@@ -96,13 +100,31 @@ def test_a_gap_is_marked_and_joins_no_lines():
     log = new_log()
     log.feed(UNIT, "A", 0, b"one\nloss 0.1")
     log.feed(UNIT, "A", 500, b"99\nlater\n")
-    assert all_lines(log) == ["one", "loss 0.1...", line_of(MISSING), "later"]
+    assert all_lines(log) == ["one", "loss 0.1...", missing(491), "later"]
 
 
 def test_a_gap_does_not_reveal_the_end_of_a_report():
     log = new_log()
     log.feed(UNIT, "A", 500, b'"state.txt"]\n')
-    assert all_lines(log) == [line_of(MISSING)]
+    assert all_lines(log) == [missing(513)]
+
+
+@pytest.mark.parametrize("arrived_bytes", [0, 1000, 100_000, len(LONG) - 1000])
+def test_a_clipped_result_completes_a_live_log(arrived_bytes):
+    log = new_log()
+    log.feed(UNIT, "A", 0, LONG[:arrived_bytes])
+    shown = log.take_lines() if arrived_bytes <= 100_000 else []
+    log.end_attempt(UNIT, clip(LONG))
+    shown += all_lines(log)
+    assert (shown[-1], len(set(shown))) == ("line 19999", len(shown))
+    assert sum(line.startswith("[noria") for line in shown) == 1
+
+
+def test_an_unfinished_call_keeps_the_start_and_the_end_of_its_log():
+    log = new_log()
+    for at in range(0, len(LONG), 50_000):
+        log.feed(UNIT, "A", at, LONG[at : at + 50_000])
+    assert log.text == clip(LONG).decode()
 
 
 def test_another_miner_continues_after_a_lost_one():
@@ -186,7 +208,8 @@ def test_a_blocked_terminal_delays_no_source_and_costs_only_lines():
         terminal.may_write.set()
         log.close()
     lines = terminal.getvalue().replace("[item 0] ", "").splitlines()
-    assert (lines[:2], lines[-1]) == (["first", line_of(MISSING)], "line 19999")
+    assert (lines[0], lines[-1]) == ("first", "line 19999")
+    assert lines[1] == missing(50 * len(LONG) - sum(len(line) + 1 for line in lines[2:]))
     assert len(lines) < 20_000
 
 
@@ -244,11 +267,12 @@ async def test_replicas_are_asked_alike_and_the_end_of_a_long_log_arrives(start)
     await miners[0].polled()
     for miner in miners:
         miner.buffer.write(0, LONG)
-        await miner.poller.finish([SimpleNamespace(number=1, log=LONG[:65_536])])
+        await miner.poller.finish([SimpleNamespace(number=1, log=clip(LONG))])
     assert miners[0].positions == miners[1].positions
-    log.end_attempt(UNIT, LONG[:65_536])
+    log.end_attempt(UNIT, clip(LONG))
     lines = all_lines(log)
-    assert (lines[:3], lines[-1]) == (["line 0", "line 1", line_of(MISSING)], "line 19999")
+    assert (lines[:2], lines[-1]) == (["line 0", "line 1"], "line 19999")
+    assert GAP.fullmatch(lines[2].encode())
     assert len(set(lines)) == len(lines)
 
 

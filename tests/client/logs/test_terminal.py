@@ -7,14 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.client.logs.lines import MISSING
 from noria.client.logs.publisher import REDIRECTED, LogPublisher
 from noria.client.logs.repeats import NATIVE_WARNING, SANDBOX_WARNING, WARNINGS_MAX, ShownWarnings
 from noria.client.remote import print_as_own
-from noria.jail.frames import clip
 from noria.native.bootstrap.lookups import SOUGHT
 from noria.native.logs import native_publisher
-from noria.work.units.logs import CUT, LOG_BYTES_MAX
+from noria.work.units.logs import clip
 
 WARNED = "fit.py:3: RuntimeWarning: overflow\n"
 ROWS = b"".join(b"row %d\n" % number for number in range(20_000))
@@ -64,12 +62,10 @@ def test_a_quiet_call_shows_neither_reports_nor_notes(capsys):
     assert capsys.readouterr() == ("", "")
 
 
-@pytest.mark.parametrize("is_native", [False, True])
-def test_a_cut_log_says_so(is_native, capsys):
-    run(LogPublisher(None), clip(ROWS) if is_native else ROWS[:LOG_BYTES_MAX])
-    errors = capsys.readouterr().err
-    assert errors.count((MISSING if is_native else CUT).decode().strip()) == 1
-    assert ("row 19999\n" in errors) == is_native
+def test_a_clipped_log_is_shown_as_it_is(capsys):
+    run(LogPublisher(True), clip(ROWS))
+    shown = [line.partition("] ")[2] for line in capsys.readouterr().err.splitlines()]
+    assert shown == clip(ROWS).decode().splitlines()
 
 
 @pytest.mark.parametrize(

@@ -205,7 +205,7 @@ async def test_the_result_reports_a_lost_attempt_only_if_the_call_has_destinatio
 
 def test_a_full_log_keeps_its_limit_and_the_report():
     log = with_repeat(b"x" * LOG_BYTES_MAX)
-    assert len(log) == LOG_BYTES_MAX
+    assert len(log) < LOG_BYTES_MAX
     assert is_repeated(log)
 
 

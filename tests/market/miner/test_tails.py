@@ -15,6 +15,7 @@ from tests.market.miner.fake_chain import BOSS, PRICE
 from tests.market.miner.world import STRANGER, Requester, a_miner, declined
 from tests.native.miner_world import call, world  # noqa: F401
 from tests.work.modules import READ, command, place, write
+from tests.work.test_logs import check_clipped, rows
 
 ENDLESS = command(READ + write(2) + b"\x03\x40\x0c\0\x0b")
 CHATTY = command(READ + write(2) * 3)
@@ -58,12 +59,11 @@ async def test_only_a_members_own_session_reads_a_running_unit(boss, monkeypatch
 
 @pytest.mark.slow
 @pytest.mark.parametrize("module", [CHATTY], ids=["chatty"])
-async def test_the_end_of_a_long_log_stays_until_the_result_is_acknowledged(boss):
-    data = bytes(range(250)) * 200
+async def test_a_result_has_the_start_and_the_end_of_a_long_log(boss):
+    data = rows(5000)
     await boss.order(boss.unit(1, data), voucher=10**7 * PRICE)
-    await boss.collect_all(1, acknowledge=False)
-    assert await tail(boss, {1: 0}) == [LogPiece(1, 150_000 - 65_536, (3 * data)[-65_536:])]
-    await boss.collect(0)
+    await boss.collect_all(1)
+    check_clipped(boss.results[1].log, 3 * data)
     assert await tail(boss, {1: 0}) == []
 
 

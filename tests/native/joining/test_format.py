@@ -11,7 +11,7 @@ from noria.jail.protocol.calls import Call
 from noria.jail.protocol.joined import EarlierOutcome, FurtherCall, JoinedRun, pack_earlier, pack_further
 from noria.jail.protocol.outputs import pack_output
 from noria.jail.run import Ended
-from noria.market.call_usage import CallUsage, usage_in, without_last_usage, without_usage
+from noria.market.call_usage import CallUsage, usage_in, without_last_usage
 from noria.native.bootstrap.references import SECTION
 from noria.native.reports import without_reports
 from noria.work.errors import MalformedResult
@@ -71,7 +71,6 @@ def test_the_earlier_outcomes_survive_a_long_log_and_each_call_keeps_its_usage(m
     assert set(earlier) == {EarlierOutcome(1, OUTPUT, ended.log)}
     assert usage_in(whole.log) == CallUsage(7, len(earlier) + 2.0)
     assert usage_in(without_last_usage(log)) == CallUsage(5, 2.0)
-    assert without_usage(whole.log).startswith(b"yyy")
     assert without_reports(whole.log).startswith(b"yyy")
 
 

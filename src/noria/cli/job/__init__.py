@@ -50,7 +50,7 @@ COMMANDS: Final = {
     "cancel": Lazy("job.commands:cancel", "Cancel a job and recover its unspent budget."),
     "logs": Lazy(
         "job.logs:logs",
-        "Print the beginning of each unit's log. The logs of a confidential job are not stored.",
+        "Print each call's log, up to 16 KiB. The logs of a confidential job are not stored.",
     ),
     "receipts": Lazy("job.logs:receipts", "List a job's receipts and verify their signatures."),
 }

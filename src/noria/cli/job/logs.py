@@ -42,7 +42,7 @@ def logs(
     json_output: JsonOption = False,
     node: NodeOption = None,
 ) -> None:
-    """Print the beginning of each unit's log. The logs of a confidential job are not stored.
+    """Print each call's log, up to 16 KiB. The logs of a confidential job are not stored.
 
     For a submitted script, print its whole output, which the member that runs it has.
     """

@@ -12,7 +12,6 @@ from noria.batch.units import UnitLimits, require_ok, run_unit
 from noria.cli.run.display import TERMINAL, print_record, show_log, summary, writer
 from noria.client.logs.publisher import LogPublisher
 from noria.client.random_streams import RandomStreams
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 
 
@@ -49,7 +48,7 @@ def run_program(
         print_record(unit_report(future, outcome, with_output=output is None) | files)
     else:
         if logs is None:
-            show_log(marked(outcome.log))
+            show_log(outcome.log)
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
     folder.save(future.unit_files, future.receipt.unit_id, task.files)
     folder.close()

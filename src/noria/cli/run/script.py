@@ -12,7 +12,6 @@ from noria.batch.units import STATUS_NAMES, UnitLimits, UnitNotOk, run_unit
 from noria.cli.run.display import TERMINAL, print_record, show_log, summary, writer
 from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 
 
@@ -38,7 +37,7 @@ def run_script(
         report = result_record(answer, record.fuel, record.unit_id.hex(), future.files)
         print_record(report | {"seconds": round(record.seconds, 6)})
     else:
-        show_log(marked(record.log))
+        show_log(record.log)
         if answer.failure is not None and answer.failure.traceback:
             show_log(answer.failure.traceback.encode(errors="backslashreplace"))
         ending = summary(record.status, record.fuel, record.seconds)

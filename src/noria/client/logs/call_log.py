@@ -7,15 +7,15 @@ from contextvars import copy_context
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
-from noria.client.logs.lines import MISSING, LineSplitter, after_gap, decode_start
+from noria.client.logs.lines import LineSplitter, after_gap, decode_start
 from noria.primitives.text import printable
-from noria.work.units.logs import GAP, LOG_BYTES_MAX, LogBuffer, marked
+from noria.work.units.logs import GAP, LOG_BYTES_MAX, LogBuffer, clip, gap_bytes
 
 if TYPE_CHECKING:
     from noria.client.logs.publisher import LogPublisher
 
 HEAD_BYTES: Final = LOG_BYTES_MAX // 2
-"""Every result holds this much of the start of its log. Two runs that agree on it count as equal."""
+"""Two runs that agree on this much of their start count as equal."""
 KEPT_BYTES: Final = 3 * LOG_BYTES_MAX
 AGAIN: Final = b"[noria: another run of the call follows]\n"
 BEHIND: Final = b"[noria: another run of the call is catching up; the lines that it repeats are left out]\n"
@@ -55,15 +55,15 @@ class CallLog:
         self._position = 0
         """How much of the run's log has arrived."""
         self._joined = LogBuffer(KEPT_BYTES)
+        self._clipped = b""
         self._published = 0
         self._lines: LineSplitter | None = None
 
     @property
     def text(self) -> str:
-        """The last 64 KiB so far, with control characters escaped."""
-        offset, data = self._joined.read(0, LOG_BYTES_MAX)
+        """The log so far, with control characters escaped. Above 64 KiB, it lacks its middle."""
         # The last line may be the start of one that is not for the user.
-        cleaned = self._publisher.clean((after_gap(data) if offset else data) + b"\n")
+        cleaned = self._publisher.clean(self._clipped + b"\n")
         return printable(decode_start(cleaned.removesuffix(b"\n"))[0])
 
     # ------------------------------------------------------------ sources
@@ -103,15 +103,7 @@ class CallLog:
             self._has_stdout |= self._publisher.reports_stdout(log)
             # Most short calls print nothing, and need not wake the publisher.
             if self._publisher.clean(log) and not self._is_complete:
-                # A log of this length may have lost its middle. Beyond its head, its offsets then say nothing
-                # about what was shown already, so only the gap is marked.
-                if len(log) == LOG_BYTES_MAX and self._position > HEAD_BYTES:
-                    self._note(MISSING, b"...")
-                elif len(log) == LOG_BYTES_MAX and log.startswith(GAP, HEAD_BYTES):
-                    self._take(0, log[:HEAD_BYTES])
-                    self._take(HEAD_BYTES + len(GAP), log[HEAD_BYTES + len(GAP) :])
-                else:
-                    self._take(0, marked(log))
+                self._take_result(log)
             self._source = None
             self._is_complete = False
 
@@ -150,6 +142,18 @@ class CallLog:
             self._start_again(0)
         self._is_repeated = False
 
+    def _take_result(self, log: bytes) -> None:
+        """Take a result's log. The part behind a gap has the offset that it had in the whole log."""
+        if (gap := GAP.search(log)) is None:
+            self._take(0, log)
+            return
+        self._take(0, log[: gap.start()])
+        offset = gap.start() + gap_bytes(gap)
+        if self._position == gap.start():
+            self._append(gap[0])
+            self._position = offset
+        self._take(offset, log[gap.end() :])
+
     def _take(self, offset: int, data: bytes) -> None:
         """Append the bytes beyond the current position, and mark a gap or a run that differs."""
         known = self._head[offset : offset + len(data)]
@@ -160,7 +164,7 @@ class CallLog:
             common = commonprefix([self._head, data]) or b""  # noqa: RUF071
             self._start_again(common.rfind(b"\n") + 1)
         if offset > self._position:
-            self._note(after_gap(data), b"...")
+            self._note(after_gap(offset - self._position, data), b"...")
         elif new := data[self._position - offset :]:
             if len(self._head) == self._position:
                 self._head = (self._head + new)[:HEAD_BYTES]
@@ -179,7 +183,7 @@ class CallLog:
     @property
     def _last_byte(self) -> bytes:
         """The last byte that is meant for the user, if there is one."""
-        return self._publisher.clean(self._joined.read(0, LOG_BYTES_MAX)[1])[-1:]
+        return self._publisher.clean(self._clipped)[-1:]
 
     def _note(self, note: bytes, mark: bytes = b"") -> None:
         """Add text at the start of a line. An unfinished line gets the mark."""
@@ -187,6 +191,7 @@ class CallLog:
 
     def _append(self, data: bytes) -> None:
         self._joined.write(self._joined.end, data)
+        self._clipped = clip(self._clipped + data)
         self._publisher.schedule(self)
 
     # ------------------------------------------------------------ the publisher
@@ -197,7 +202,7 @@ class CallLog:
         self._lines = self._lines or LineSplitter(self._publisher.clean)
         offset, data = self._joined.read(self._published)
         if offset > self._published:
-            lines = self._lines.end(b"...") + self._lines.split(after_gap(data))
+            lines = self._lines.end(b"...") + self._lines.split(after_gap(offset - self._published, data))
         else:
             lines = self._lines.split(data)
         self._published = offset + len(data)

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from noria.account.jobs.store import FINAL_STATES
-from noria.client.logs.lines import MISSING
 from noria.client.logs.store import LogEntry, read_entries
 from noria.market.requester.journal import JobJournal
 
@@ -22,7 +21,9 @@ def follow_entries(journal: JobJournal, row: int) -> Iterator[LogEntry]:
         is_last = not _is_attended(journal, row)
         for entry in read_entries(journal.path, row, position):
             if entry.start > position:
-                yield LogEntry(position, entry.start, b"", "noria", MISSING.decode().strip())
+                # Positions also count the entries' labels.
+                note = f"[noria: up to {entry.start - position:,} bytes are missing here]"
+                yield LogEntry(position, entry.start, b"", "noria", note)
             yield entry
             position = entry.stop
         if is_last:

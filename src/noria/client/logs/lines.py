@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from noria.primitives.text import printable
+from noria.work.units.logs import gap_note
 
 LINE_BYTES_MAX: Final = 64 << 10
 """An unfinished line is broken when it grows beyond this."""
 BAR_SECONDS: Final = 5.0
 """Least time between two states of a progress bar."""
-MISSING: Final = b"[noria: lines are missing here]\n"
 CURSOR_UP: Final = "\x1b[A"
 """tqdm draws each state of an inner bar on a new line, and then goes back up."""
 
@@ -22,10 +22,12 @@ Clean = Callable[[bytes], bytes]
 """Removes the lines that are not meant for the user."""
 
 
-def after_gap(data: bytes) -> bytes:
-    """Mark a gap before the bytes, and drop their first line, which may lack its beginning."""
-    _, newline, rest = data.partition(b"\n")
-    return MISSING + (rest if newline else b"..." + data)
+def after_gap(size_bytes: int, data: bytes) -> bytes:
+    """Mark a gap in a live log before the bytes, and drop their first line, which may lack its beginning."""
+    first, newline, rest = data.partition(b"\n")
+    # The gap may have swallowed the notes of further gaps.
+    note = gap_note(size_bytes + len(first + newline) * bool(newline), is_exact=False)
+    return note + b"\n" + (rest if newline else b"..." + data)
 
 
 def decode_start(data: bytes) -> tuple[str, int]:

@@ -15,7 +15,7 @@ from noria.work.units.receipts import ReceiptError, decode_receipt
 
 
 def unit_logs(receipts: Iterable[StoredReceipt], clean: Clean = bytes) -> dict[bytes, str]:
-    """Return the beginning of each log by unit id. All replicas of a unit have the same log."""
+    """Return each stored log by unit id. All replicas of a unit have the same log."""
     logs: dict[bytes, str] = {}
     for receipt in receipts:
         if receipt.unit not in logs and (log := clean(receipt.log)):

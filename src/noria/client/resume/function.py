@@ -32,7 +32,7 @@ from noria.primitives.types import Wei
 from noria.primitives.voice import warn
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import FolderSource
-from noria.work.units.logs import marked
+from noria.work.units.logs import LOG_BYTES_MAX, marked
 
 
 class ResumedFunction:
@@ -173,7 +173,7 @@ class ReusedFuture(ShownFuture[Any]):
     @property
     def log(self) -> str:
         """The unit's printed output, with control characters escaped."""
-        return printable(marked(self._printed).decode("utf-8", errors="replace"))
+        return printable(marked(self._printed, LOG_BYTES_MAX).decode("utf-8", errors="replace"))
 
     @property
     def files(self) -> Mapping[str, bytes]:

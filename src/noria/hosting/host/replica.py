@@ -58,6 +58,7 @@ from noria.primitives.system.clock import uptime_seconds
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import Folder, InvalidFolder
 from noria.work.units.ids import BlobId
+from noria.work.units.logs import clip
 from noria.work.units.receipts import Status as Outcome
 
 TICK_DELAY_SECONDS: Final = 0.02
@@ -329,7 +330,9 @@ class Replica:
         if write.request:
             method, _, rest = write.request[:300].partition(b"\r")[0].partition(b" ")
             line = b"%b %b %b" % (method, rest.partition(b" ")[0].partition(b"?")[0], response[9:12])
-        log = self._advice.without_repeats(done.position.version.id, done.log[-LOG_ENTRY_BYTES_MAX + 400 :])
+        log = self._advice.without_repeats(
+            done.position.version.id, clip(done.log, LOG_ENTRY_BYTES_MAX - 400)
+        )
         self._lines.append((write.time, b"%b, %d fuel\n%b" % (line, done.fuel, log)))
         return done, response
 

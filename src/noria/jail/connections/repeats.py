@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.jail.frames import clip
 from noria.jail.protocol.notes import miss_line
+from noria.work.units.logs import clip
 
 REPEATED: Final = "repeated"
 """A kind of miss, without a name: an earlier attempt was lost or has failed, and may have had effects."""

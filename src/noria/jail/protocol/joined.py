@@ -15,7 +15,6 @@ from typing import Annotated, Final, Self
 
 import msgspec
 
-from noria.jail.frames import clip
 from noria.jail.protocol.calls import FOLDER_BYTES_MAX, Call
 from noria.jail.run import Ended
 from noria.market.call_usage import JOINED_MARK, CallUsage, usage_in
@@ -24,7 +23,7 @@ from noria.work.errors import MalformedResult
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
-from noria.work.units.logs import LOG_BYTES_MAX, LogBuffer, OnLog
+from noria.work.units.logs import LOG_BYTES_MAX, LogBuffer, OnLog, clip
 from noria.work.units.receipts import Status
 
 JOINED: Final = 254
@@ -34,7 +33,7 @@ CALLS_MAX: Final = 64
 SECTION_BYTES_MAX: Final = 192 << 10
 """With the first call's small parts, this fits into an order."""
 OUTCOMES_BYTES_MAX: Final = 18 << 10
-"""In Base64, they fit into the first 32 KiB of a log, which are never cut."""
+"""In Base64, they fit into the first 28 KiB of a log, which are never cut."""
 OUTCOME_BYTES: Final = 16
 """What the encoding adds to one outcome, at most."""
 START_SECONDS: Final = 0.6

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,13 +27,14 @@ from noria.primitives.errors import Error
 from noria.primitives.system import identity
 from noria.primitives.system.processes import start_of
 from noria.primitives.types import Address, Hash32
+from noria.work.units.logs import marked
 from noria.work.units.receipts import Receipt
 
 JOURNAL_VARIABLE: Final = "NORIA_JOBS"
 """Environment variable that overrides the journal's path."""
 NAME: Final = "jobs.sqlite"
 LOG_BYTES_MAX: Final = 16 << 10
-"""Bytes stored of each unit's log."""
+"""Bytes stored of each call's log, and of its traceback. A longer one loses its middle."""
 BUSY_SECONDS: Final = 10.0
 """How long a write waits for another process's lock."""
 BAN_SECONDS: Final = 7 * 24 * 3600
@@ -390,7 +391,7 @@ class JobJournal:
                 signed.seal,
                 str(signed.price),
                 signed.milliseconds,
-                log[:LOG_BYTES_MAX],
+                log,
             )
             for signed, log in receipts
         ]
@@ -406,7 +407,8 @@ class JobJournal:
             " from receipts where job = ? order by k, position",
             (job,),
         )
-        return [StoredReceipt(series % BRANCH_STRIDE, *rest) for series, *rest in rows]
+        found = (StoredReceipt(series % BRANCH_STRIDE, *rest) for series, *rest in rows)
+        return [replace(each, log=marked(each.log, LOG_BYTES_MAX)) for each in found]
 
     def series(self, job: int) -> dict[int, bytes]:
         """Return one encoded receipt of each series of a job."""

@@ -10,7 +10,6 @@ from typing import Final
 
 import msgspec
 
-from noria.market.call_usage import without_usage
 from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_summary import TEXT_MAX, JobSummary
@@ -30,6 +29,7 @@ from noria.market.requester.verification.verified_result import SignedReceipt, V
 from noria.primitives.types import Address
 from noria.primitives.voice import LOGGER, Once
 from noria.work.files.output import stdout_of
+from noria.work.units.logs import clip
 from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
 WRITE_SECONDS: Final = 0.5
@@ -141,8 +141,7 @@ class JournalWriter:
             return
         # A sealed log is of no use without the job's key, which is never stored. A label holds arguments.
         is_secret = self._config.custody is not None
-        log = without_usage(result.log) if result.program == NATIVE_PROGRAM else result.log
-        log = b"" if is_secret else log[:LOG_BYTES_MAX]
+        log = b"" if is_secret else _stored_log(result)
         label = "" if is_secret else _shortened(result.label)
         if label != result.label:
             result = replace(result, label=label)
@@ -150,7 +149,7 @@ class JournalWriter:
         is_framed = result.folder is not None or result.program == NATIVE_PROGRAM
         output = stdout_of(result.output) if is_framed else result.output
         if (raised := exception_of(output)) is not None:
-            traceback = raised[2].encode()[-LOG_BYTES_MAX:]
+            traceback = clip(raised[2].encode(), LOG_BYTES_MAX)
             self._exceptions.extend((signed.receipt, traceback) for signed in result.replicas)
         failure = self._summary.add(result, self._clock() - self._began_at, raised)
         self._kept += 1
@@ -290,6 +289,14 @@ class JournalWriter:
         except JournalError as error:
             LOGGER.warning("cannot read the bans from earlier jobs: %s", error)
             return {}
+
+
+def _stored_log(result: VerifiedResult) -> bytes:
+    """Return the logs of a unit's calls, each clipped by itself and beginning on a new line."""
+    logs = [clip(log, LOG_BYTES_MAX) for log in result.call_logs() if log]
+    joined = b"".join([*(log.removesuffix(b"\n") + b"\n" for log in logs[:-1]), *logs[-1:]])
+    # Readers take exactly this length for a log whose end an earlier release has dropped.
+    return joined + b"\n" * (len(joined) == LOG_BYTES_MAX)
 
 
 def _shortened(label: str) -> str:

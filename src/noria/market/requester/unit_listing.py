@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from noria.market.requester.job_summary import FAILURES_MAX, JobSummary
-from noria.market.requester.journal import JobJournal, JournalError, connect, journal_failure
+from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, connect, journal_failure
 from noria.market.requester.journal_rows import first_series
 from noria.market.requester.journal_schema import FAILED
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -23,6 +23,7 @@ from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.reports import split_prints, split_report
+from noria.work.units.logs import marked
 from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
 WHOLE_JOB: Final = b""
@@ -176,7 +177,7 @@ class UnitListing:
     def log(self, key: UnitKey) -> bytes | None:
         """Return the stored part of a unit's log and traceback, or None if there is no such receipt."""
         rows = self._rows(f"select log, traceback from {_ONE}", self._job, key.k, key.position)
-        return b"\n".join(filter(None, rows[0])) if rows else None
+        return b"\n".join(filter(None, (marked(rows[0][0], LOG_BYTES_MAX), rows[0][1]))) if rows else None
 
     def results(self) -> Path | None:
         """Return the file or folder with the job's results, if it is known."""

@@ -164,7 +164,7 @@ async def results(
 
 @registry.method("jobs_log", nullable(TEXT))
 async def log(visitor: Visitor, job: CountArg, key: KeyArg) -> str | None:
-    """Return the beginning of a unit's log, followed by its traceback if it raised."""
+    """Return the logs of a unit's calls, followed by its traceback if it raised."""
     found = await _read_units(job, lambda listing: listing.log(key))
     if found is None or (stored := await _stored(job)) is None:
         return None

@@ -83,9 +83,9 @@ class Outcome:
     status
         How the unit ended.
     output
-        The unit's standard output, or its log if it failed.
+        The unit's standard output, or the start of its log if it failed.
     log
-        Its standard error, truncated at 64 KiB.
+        Its standard error, without the middle if that exceeds 64 KiB.
     fuel
         The fuel that it burned.
     seconds

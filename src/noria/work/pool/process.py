@@ -32,6 +32,7 @@ from noria.primitives.system.workers import (
 from noria.work.files.chunks import UnreadableChunk, read_chunk
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import LOG, Channel, ChannelClosed, Frame
+from noria.work.units.logs import LOG_BYTES_MAX, LogBuffer, clip, gap_note
 
 PROGRAMS_KEPT: Final = 16
 """The number of loaded programs to keep. The least recently used is evicted first."""
@@ -45,53 +46,57 @@ STACK_BYTES: Final = 258 << 20
 
 
 SEND_SECONDS: Final = 0.25
-TAIL_BYTES: Final = 64 << 10
-"""The most that one message holds, and the most that an outcome's log holds."""
-
-
-# Send the log of a worker's running unit to its pool.
 
 
 class LogSender:
-    """A thread that sends the newest bytes at intervals, so that no write of the unit waits for Python."""
+    """Collects the end of a running unit's log, of which the sandbox's outcome holds only the start.
+
+    For a live log, a thread sends the newest bytes at intervals, so that no write waits for Python.
+    """
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self._lock = threading.Lock()
-        self._has_unit = threading.Event()
-        self._tail: _core.LogTail | None = None
-        self._has_sent = False
-        threading.Thread(target=self._run, daemon=True).start()
+        self._is_live = threading.Event()
+        self._tail = _core.LogTail(LOG_BYTES_MAX)
+        self._taken = LogBuffer()
+        self._thread: threading.Thread | None = None
 
-    def begin(self) -> _core.LogTail:
+    def begin(self, *, is_live: bool) -> _core.LogTail:
         """Return the tail for a new unit. Nothing else may use the channel until `end`."""
-        with self._lock:
-            self._tail = _core.LogTail(TAIL_BYTES)
-            self._has_sent = False
-            self._has_unit.set()
-            return self._tail
+        self._tail = _core.LogTail(LOG_BYTES_MAX)
+        self._taken = LogBuffer()
+        if is_live:
+            self._is_live.set()
+            if self._thread is None:
+                self._thread = threading.Thread(target=self._run, daemon=True)
+                self._thread.start()
+        return self._tail
 
     def end(self) -> None:
-        """Send the rest, unless nothing was sent and the outcome holds it all."""
+        """Send the rest of a live log that has begun. Any other comes with the outcome."""
         with self._lock:
-            self._send(least_bytes=1 if self._has_sent else TAIL_BYTES)
-            self._tail = None
+            self._is_live.clear()
+            self._take(sends=self._taken.end > 0)
+
+    def whole(self, start: bytes) -> bytes:
+        """After `end`, return the clipped log of the unit whose outcome has this start."""
+        offset, rest = self._taken.read(len(start))
+        gap = gap_note(offset - len(start)) + b"\n" if offset > len(start) else b""
+        return clip(start + gap + rest)
 
     def _run(self) -> None:
         with suppress(ChannelClosed):
-            while self._has_unit.wait():
+            while self._is_live.wait():
                 time.sleep(SEND_SECONDS)
                 with self._lock:
-                    if self._tail is None:
-                        self._has_unit.clear()
-                    else:
-                        self._send(least_bytes=1)
+                    if self._is_live.is_set():
+                        self._take(sends=True)
 
-    def _send(self, *, least_bytes: int) -> None:
-        assert self._tail is not None
+    def _take(self, *, sends: bool) -> None:
         offset, data = self._tail.take()
-        if len(data) >= least_bytes:
-            self._has_sent = True
+        self._taken.write(offset, data)
+        if data and sends:
             self._channel.send(Frame(LOG, other=offset, first=data))
 
 
@@ -164,7 +169,7 @@ class Worker:
 
     @cached_property
     def log_sender(self) -> LogSender:
-        """The sender of live logs, whose thread starts at first use."""
+        """The collector of the units' logs."""
         return LogSender(self.channel)
 
     def limit_memory(self) -> None:
@@ -225,7 +230,8 @@ class Worker:
         reused = self.reused_tokens()
         on_output = self.send_output if request.status & messages.STREAMS else None
         files = (self.manifest, self.read_chunk) if request.status & messages.HAS_FOLDER else ()
-        tail = self.log_sender.begin() if request.status & messages.LOGS else None
+        # A sealed unit's log leaves the sandbox only encrypted.
+        tail = None if job_key else self.log_sender.begin(is_live=bool(request.status & messages.LOGS))
         try:
             outcome = program.run(request.third, request.number, job_key, on_output, *files, tail=tail)
         finally:
@@ -234,9 +240,8 @@ class Worker:
         seconds = time.perf_counter() - begin
         self.used = program
         reused = self.reused_tokens() - reused
-        return Frame(
-            messages.DONE, outcome.status, outcome.fuel, reused, seconds, outcome.output, outcome.log
-        )
+        log = outcome.log if tail is None else self.log_sender.whole(outcome.log)
+        return Frame(messages.DONE, outcome.status, outcome.fuel, reused, seconds, outcome.output, log)
 
     def with_prompts(self, program: _core.Program, requester: bytes, size_bytes: int) -> _core.Program:
         """Give a program the prompt cache. A new size empties it."""

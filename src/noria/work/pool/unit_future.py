@@ -36,7 +36,7 @@ class UnitRecord:
     seconds
         Its running time on this machine.
     log
-        Its standard error, truncated at 64 KiB.
+        Its standard error, without the middle if that exceeds 64 KiB.
     """
 
     unit_id: UnitId

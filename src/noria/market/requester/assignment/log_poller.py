@@ -78,14 +78,9 @@ class LogPoller:
             self._release(list(self._sources))
 
     async def finish(self, results: list[Result]) -> None:
-        """Fetch the rest of the logs that were begun, and the ends of those that their results cut short."""
-        if full := [each.number for each in results if len(each.log) == LOG_BYTES_MAX]:
-            self._add(full, self._running())
-        due = {
-            number: source
-            for number, source in self._unfinished(each.number for each in results).items()
-            if source.position or (number in full and source.log.is_printed)
-        }
+        """Fetch the rest of the logs that were begun. The others come with their results."""
+        sources = self._unfinished(each.number for each in results)
+        due = {number: source for number, source in sources.items() if source.position}
         if not due:
             return
         with suppress(TimeoutError):
@@ -138,12 +133,8 @@ class LogPoller:
     def _refresh(self) -> None:
         running = self._running()
         self._release(self._sources.keys() - running.keys())
-        self._add(islice(running, UNITS_MAX), running)
-
-    def _add(self, numbers: Iterable[int], running: Mapping[int, WorkUnit]) -> None:
-        for number in numbers:
-            unit = running.get(number)
-            if unit is not None and unit.log is not None and number not in self._sources:
+        for number, unit in islice(running.items(), UNITS_MAX):
+            if unit.log is not None and number not in self._sources:
                 self._sources[number] = _PolledLog(unit.unit_id, unit.log)
 
     def _release(self, numbers: Iterable[int]) -> None:

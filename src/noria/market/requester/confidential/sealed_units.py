@@ -13,6 +13,7 @@ from noria.market.requester.units import Part, make_part
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.work.errors import ArchiveTooLarge
 from noria.work.files.source import FolderSource
+from noria.work.units.logs import SEALED_LOG_BYTES_MAX, marked
 from noria.work.units.sealing import CLOSING_PART_BYTES, DATA_BYTES_MAX, JobKey, sealed_part_bytes
 from noria.work.workers import Outcome
 
@@ -89,5 +90,5 @@ def seal_input(
 def open_result(key: JobKey, result: VerifiedResult) -> Outcome:
     """Decrypt a result. `KeyCustody.check` has already rejected any that cannot be decrypted."""
     output = key.unseal_output(result.unit_id, result.output)
-    log = key.unseal_log(result.unit_id, result.log)
+    log = marked(key.unseal_log(result.unit_id, result.log), SEALED_LOG_BYTES_MAX)
     return Outcome(result.status, output, log, result.fuel, result.seconds)

@@ -98,6 +98,10 @@ class VerifiedResult:
     is_counted: bool = True
     folder: FolderId | None = None
 
+    def call_logs(self) -> list[bytes]:
+        """Return the printed part of the log: one for each joined call that the unit has run, or else one."""
+        return [self.log]
+
 
 @dataclass(frozen=True, slots=True)
 class Rerun:
