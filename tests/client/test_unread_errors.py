@@ -1,4 +1,4 @@
-"""Executors report the errors that the program never reads."""
+"""Executors and pools report the errors that the program never reads."""
 
 import subprocess
 import sys
@@ -30,16 +30,53 @@ for read in read_later.result, mapped.__next__:
 """
 
 
+POOL = """
+import contextlib, warnings, noria
+
+def save(number):
+    raise FileNotFoundError(2, "No such file", f"results/{{number}}")
+
+warnings.simplefilter("ignore")
+pool = noria.Pool(1, local=True)
+results = pool.{}
+pool.close()
+pool.join()
+with contextlib.suppress(OSError):
+    {}
+"""
+
+
+def run(folder, script):
+    (folder / "script.py").write_text(script)
+    return subprocess.run(
+        [sys.executable, "script.py"], cwd=folder, capture_output=True, text=True, timeout=90
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("start", "ending", "status"),
+    [
+        ("map_async(save, [1])", "pass", 120),
+        ("imap(save, [1])", "pass", 120),
+        ("map_async(save, [1])", "results.get()", 0),
+        ("apply_async(save, [1], error_callback=id)", "pass", 0),
+    ],
+)
+def test_a_pools_unseen_failure_fails_the_program(tmp_path, start, ending, status):
+    python_runtime()
+    ended = run(tmp_path, POOL.format(start, ending))
+    assert ended.returncode == status, ended.stderr
+    assert ("FileNotFoundError: [Errno 2] No such file: 'results/1'" in ended.stderr) == bool(status)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("executor", "require"), [("LocalExecutor", python_runtime), ("NativeExecutor.local", require_jail)]
 )
 def test_each_class_of_unread_errors_is_reported_once(tmp_path, executor, require):
     require()
-    (tmp_path / "script.py").write_text(SCRIPT.format(executor))
-    ended = subprocess.run(
-        [sys.executable, "script.py"], cwd=tmp_path, capture_output=True, text=True, timeout=90
-    )
+    ended = run(tmp_path, SCRIPT.format(executor))
     assert ended.returncode == 0, ended.stderr
     reports = ended.stderr.split("has not read its result: ")[1:]
     assert sorted(text.partition(":")[0] for text in reports) == [

@@ -220,16 +220,27 @@ def test_a_callback_may_terminate_the_pool(executor):
 
 
 @pytest.mark.long
-def test_a_failure_that_the_program_never_sees_is_a_warning(executor):
+def test_join_reports_a_failure_that_the_program_has_not_seen(executor):
     values = []
-    with pytest.warns(SandboxWarning, match="inverse failed, and neither get.*ZeroDivisionError"):  # noqa: PT031
-        pool = Pool(executor=executor)
-        for x in 0, 1:
-            pool.apply_async(inverse, (x,), callback=values.append)
-        pool.close()
+    pool = Pool(executor=executor)
+    held = [pool.apply_async(inverse, (x,), callback=values.append) for x in (0, 1)]
+    pool.close()
+    with pytest.warns(SandboxWarning, match="inverse failed, and the program has not.*ZeroDivisionError"):
         pool.join()
-        gc.collect()
-    assert values == [12]
+    assert (values, held[0].successful()) == ([12], False)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("chunksize", "kept"), [(1, {0: 12, 2: 6, 3: 4}), (2, {2: 6, 3: 4})])
+def test_a_failed_map_keeps_the_other_results(pool, executor, chunksize, kept):
+    with pytest.raises(ZeroDivisionError, match="partial_results") as raised:
+        pool.map(inverse, [1, 0, 2, 3], chunksize)
+    assert raised.value.partial_results == kept
+    with executor.options() as view:
+        results = view.map(inverse, [1, 0, 2, 3], chunksize=chunksize)
+    with pytest.raises(ZeroDivisionError) as raised:
+        list(results)
+    assert raised.value.partial_results == {2: 6, 3: 4}
 
 
 @pytest.mark.long
@@ -321,7 +332,8 @@ def test_calls_that_the_program_has_stopped_are_no_unseen_failure(pool):
     assert result.ready()
     with warnings.catch_warnings(record=True) as seen:
         warnings.simplefilter("always")
-        result.__del__()
+        pool.close()
+        pool.join()
     assert not seen
 
 

@@ -9,8 +9,9 @@ from typing import Any, TypeAlias
 
 from noria.client.dispatch.dispatcher import PreparedMap
 from noria.client.dispatch.submissions import Submissions
-from noria.client.maps.chunks import Chunk
+from noria.client.maps.chunks import Chunk, Stretches
 from noria.client.maps.mapping import MapFuture
+from noria.client.maps.partial_results import arrived
 
 OnOutcome: TypeAlias = Callable[[int, Chunk], None]
 """Gets a group's number, counted from 0 in the order of the items, and its values and error."""
@@ -28,9 +29,14 @@ class MapFeeder:
         The map, and the calls of its executor.
     is_chunked
         Whether the futures have a `Chunk`, and not one call's value.
+    stretches
+        A list that also gets the values, with their positions.
     """
 
-    def __init__(self, ready: PreparedMap, calls: Submissions, *, is_chunked: bool) -> None:
+    def __init__(
+        self, ready: PreparedMap, calls: Submissions, stretches: Stretches | None, *, is_chunked: bool
+    ) -> None:
+        self._stretches = stretches
         self._ready = ready
         self._calls = calls
         self._is_chunked = is_chunked
@@ -50,7 +56,7 @@ class MapFeeder:
         count = 0
         try:
             while self._wait_for_room(ready) and (group := next(ready.groups, None)):
-                self._start(partial(ready.start, group), count, on_outcome)
+                self._start(partial(ready.start, group), count, group[0], on_outcome)
                 count += 1
         except Exception as error:
             on_outcome(count, ([], error))
@@ -83,7 +89,9 @@ class MapFeeder:
                 self._changed.wait()
             return not self._is_stopped
 
-    def _start(self, start: Callable[[], MapFuture[Any]], number: int, on_outcome: OnOutcome) -> None:
+    def _start(
+        self, start: Callable[[], MapFuture[Any]], number: int, first: int, on_outcome: OnOutcome
+    ) -> None:
         try:
             future = start()
         except Exception as error:
@@ -92,12 +100,14 @@ class MapFeeder:
         with self._changed:
             self._running[number] = future
             is_stopped = self._is_stopped
-        future.add_done_callback(partial(self._ended, number, on_outcome))
+        future.add_done_callback(partial(self._ended, number, first, on_outcome))
         # `stop` may have run before this future was listed, and then has missed it.
         if is_stopped:
             future.stop()
 
-    def _ended(self, number: int, on_outcome: OnOutcome, future: MapFuture[Any]) -> None:
+    def _ended(self, number: int, first: int, on_outcome: OnOutcome, future: MapFuture[Any]) -> None:
+        if self._stretches is not None:
+            self._stretches.extend(arrived(future, first, is_chunked=self._is_chunked))
         on_outcome(number, outcome_of(future, is_chunked=self._is_chunked))
         with self._changed:
             del self._running[number]

@@ -26,9 +26,10 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 
 from noria.client.dispatch.backend import Items, ReadItems
 from noria.client.dispatch.labels import function_name
+from noria.client.dispatch.unread_errors import UnreadErrors
 
 # Its exit hook waits for all calls. Hooks run in reverse order, so ours terminates the pools before that.
-from noria.client.job.exit import kept_for_exit
+from noria.client.job.exit import fail_exit, kept_for_exit
 from noria.client.maps.mapping import check_arguments
 from noria.client.maps.reading import read_all
 from noria.functions.capture.state.callers import in_this_context
@@ -128,6 +129,7 @@ class Pool(multiprocessing.pool.Pool):
         self._owner = os.getpid()
         self._task_thread = SerialThread("noria-pool-tasks")
         self._delivery = ResultDelivery()
+        self._errors = UnreadErrors(_fail_exit)
         self._state = RUN
         _POOLS.add(self)
 
@@ -239,7 +241,7 @@ class Pool(multiprocessing.pool.Pool):
     def _imap(
         self, func: Callable[[Any], T], iterable: Iterable[Any], chunksize: int | None, *, is_ordered: bool
     ) -> PoolIterator[T]:
-        results = PoolIterator[T](self._delivery.thread, is_ordered=is_ordered)
+        results = PoolIterator[T](self._delivery.thread, is_ordered=is_ordered, errors=self._errors)
         # A collection is read at once, so that the files which its items name are checked before any call is
         # paid. Any other iterable may be endless.
         items = list(zip(iterable)) if type(iterable) in COLLECTIONS else ((item,) for item in iterable)
@@ -268,7 +270,8 @@ class Pool(multiprocessing.pool.Pool):
             items = [(func, *item) for item in items]
         source: ReadItems | Iterator[tuple[Any, ...]] = items.copy if isinstance(items, list) else items
         ready = self._dispatcher.prepare_map(sent, source, chunksize)
-        feeder = MapFeeder(ready, self._dispatcher.calls, is_chunked=chunksize != 1)
+        stretches = receiver._stretches if isinstance(receiver, PoolResult) else None
+        feeder = MapFeeder(ready, self._dispatcher.calls, stretches, is_chunked=chunksize != 1)
         task = PoolTask(self, function_name(func), receiver, feeder.stop)
         self._delivery.add(task)
         submitting = ExitStack()
@@ -289,8 +292,9 @@ class Pool(multiprocessing.pool.Pool):
         *,
         is_single: bool = False,
     ) -> PoolResult[T]:
+        name = function_name(func)
         thread = self._delivery.thread
-        return PoolResult(function_name(func), thread, callback, error_callback, is_single=is_single)
+        return PoolResult(name, thread, callback, error_callback, is_single=is_single, errors=self._errors)
 
     def _await(self, result: PoolResult[T], task: PoolTask) -> T:
         with self._abandoning(task):
@@ -336,15 +340,17 @@ class Pool(multiprocessing.pool.Pool):
             return
         has_stopped = self._delivery.terminate()
         self._task_thread.end()
+        self._errors.report(only_lost=True)
         # Calls are stopped only if a task was unfinished. After a clean end, the executor may leave its job
         # open for a while, so that the next executor need not wait for the chain to open another.
         self.executor.shutdown(stop_running=has_stopped)
 
     def join(self) -> None:
-        """Wait for all calls and callbacks. Call `close` or `terminate` first."""
+        """Wait for all calls and callbacks, and warn of unread errors. Call `close` or `terminate` first."""
         if self._state == RUN:
             raise ValueError("Pool is still running: call close() or terminate() first")
         self._delivery.thread.join()
+        self._errors.report(only_lost=False)
         self.executor.shutdown()
 
     def _check_running(self) -> None:
@@ -382,6 +388,10 @@ def _starred(func: Callable[..., Any], iterable: Iterable[Iterable[Any]]) -> Ite
 
 def _ignore(_error: BaseException) -> None:
     """Take the error of a synchronous method, which raises it anyway."""
+
+
+def _fail_exit(report: str) -> None:
+    fail_exit(f"{report}\nThe program therefore fails. To accept failed calls, pass an error_callback.")
 
 
 def _release(task_thread: SerialThread, executor: AnyExecutor) -> None:

@@ -13,11 +13,11 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, Final, Self, TypeVar
 
-from noria.client.maps.chunks import Chunk
+from noria.client.dispatch.unread_errors import UnreadError, UnreadErrors
+from noria.client.maps.chunks import Chunk, Stretches
+from noria.client.maps.partial_results import attach
 from noria.functions.results.decode import RemoteError, RemoteTraceback
-from noria.functions.results.notices import SandboxWarning
 from noria.pool.threads import SerialThread, report_exception
-from noria.primitives.voice import warn
 
 T = TypeVar("T")
 
@@ -45,6 +45,8 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         One of them gets the value or the error, before the result is ready.
     is_single
         Whether the value is that of the only call, and not a list.
+    errors
+        Reports an error that neither the program nor `error_callback` sees.
     """
 
     def __init__(
@@ -55,6 +57,7 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         error_callback: Callable[[BaseException], object] | None,
         *,
         is_single: bool = False,
+        errors: UnreadErrors | None = None,
     ) -> None:
         self._name = name
         self._thread = thread
@@ -64,8 +67,11 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         self._is_ready = threading.Event()
         self._outcomes: dict[int, Chunk] = {}
         self._result: Any = None
+        self._stretches: Stretches = []
         self._error: Exception | None = None
-        self._is_error_unseen = False
+        self._unseen = UnreadError(errors or UnreadErrors(), f"a call of {name}", self)
+        if error_callback is not None:
+            self._unseen.dismiss()
 
     def ready(self) -> bool:
         """Return whether the calls have ended."""
@@ -75,7 +81,7 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         """Return whether no call has failed, or raise `ValueError` if the result is not ready."""
         if not self.ready():
             raise ValueError(f"the result of {self._name} is not ready: wait() for it first")
-        self._is_error_unseen = False
+        self._unseen.dismiss()
         return self._error is None
 
     def wait(self, timeout: float | None = None) -> None:
@@ -98,6 +104,7 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
     def receive(self, number: int, outcome: Chunk) -> None:
         """Take the outcome of a group of calls."""
         self._outcomes[number] = outcome
+        self._unseen.note(outcome[1])
 
     def complete(self) -> None:
         """Join the outcomes in the order of their items, and run the callback."""
@@ -115,29 +122,26 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         except BaseException:
             report_exception()
         finally:
+            self._stretches.clear()
             self._is_ready.set()
 
     def abandon(self) -> None:
         """End without a value, because the pool is terminated. As in a process pool, no callback runs."""
         self._outcomes.clear()
         self._error = CancelledError(TERMINATED)
+        self._attach(self._error)
         self._is_ready.set()
 
     def _fail(self, error: Exception) -> None:
         self._error = _as_from_process_pool(error)
-        # No warning is due if the program itself has stopped the call, as `NativeExecutor.leave` does. A
-        # `CancelledError` that the function has raised has its traceback as the cause.
-        is_stopped = isinstance(error, CancelledError) and error.__cause__ is None
-        self._is_error_unseen = self._on_error is None and not is_stopped
+        self._attach(self._error)
         if self._on_error is not None:
             self._on_error(self._error)
 
-    def __del__(self) -> None:
-        # A call can fail here although it succeeds in a process pool, for example when the budget is spent.
-        # A program that collects its values in callbacks would then miss some without a word.
-        if self._is_error_unseen:
-            text = f"a call of {self._name} failed, and neither get() nor an error_callback has seen that"
-            warn(f"{text}: {self._error!r:.300}", SandboxWarning, may_raise=False)
+    def _attach(self, error: Exception) -> None:
+        if not self._is_single:
+            attach(error, self._stretches)
+        self._stretches.clear()
 
 
 class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ignore[type-arg]
@@ -149,6 +153,8 @@ class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ign
         The pool's result thread.
     is_ordered
         Whether the results come in the order of their items, and not as they arrive.
+    errors
+        Reports an error if the program never begins to read the results.
 
     Attributes
     ----------
@@ -156,7 +162,8 @@ class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ign
         Stops the map's calls, until it has ended.
     """
 
-    def __init__(self, thread: SerialThread, *, is_ordered: bool) -> None:
+    def __init__(self, thread: SerialThread, *, is_ordered: bool, errors: UnreadErrors | None = None) -> None:
+        self._unseen = UnreadError(errors or UnreadErrors(), "a call of a map", self)
         self._thread = thread
         self._is_ordered = is_ordered
         self._changed = threading.Condition()
@@ -173,6 +180,7 @@ class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ign
 
     def next(self, timeout: float | None = None) -> T:
         """Return the next value, or raise its error; after `timeout`, `multiprocessing.TimeoutError`."""
+        self._unseen.dismiss()
         with self._changed:
             if timeout is None and self._thread.is_current and not self._has_answer():
                 raise RuntimeError(IN_CALLBACK)
@@ -192,6 +200,7 @@ class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ign
 
     def receive(self, number: int, outcome: Chunk) -> None:
         """Take the outcome of a group of calls."""
+        self._unseen.note(outcome[1])
         with self._changed:
             # Without an order, each outcome takes the next free place, and so is passed on at once.
             self._early[number if self._is_ordered else self._passed] = outcome

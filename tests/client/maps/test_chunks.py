@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from noria.client.errors import OutOfFuel
 from noria.client.maps.chunk_sizes import CHUNK_MAX, ChunkSizer
 from noria.client.maps.chunks import CALL_SOME, ChunkFuture, LongCallFailed, UnexpectedChunk, each_result
+from noria.client.maps.partial_results import StartedCalls
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.errors import UnitRefused
 from noria.work.errors import ArchiveTooLarge
@@ -230,3 +231,22 @@ def test_calls_that_fit_no_miner_together_run_apart() -> None:
         return future
 
     assert ChunkFuture([(1,), (2,)], start).result() == ([1.0, 0.5], None)
+
+
+def test_the_parts_behind_a_failed_call_keep_their_results() -> None:
+    first: AnyNetworkFuture = NetworkFuture("f", lambda outcome: None)
+    first.set_result(([1.0], False))
+
+    def hand_on(rest: Calls, _position: int) -> list[ChunkFuture]:
+        return [ChunkFuture(part, Units().start) for part in (rest[:3], rest[3:])]
+
+    def start(group: tuple[int, Calls]) -> ChunkFuture:
+        return ChunkFuture(group[1], lambda _calls, **_: first, hand_on=hand_on)
+
+    started = StartedCalls(is_chunked=True)
+    chunk = started.add(start, (0, [(1,), (2,), (0,), (3,), (4,), (5,)]))
+    results = started.results(iter([chunk.result(0)]))
+    assert [next(results), next(results)] == [1.0, 0.5]
+    with pytest.raises(ZeroDivisionError) as raised:
+        next(results)
+    assert vars(raised.value)["partial_results"] == {4: 0.25, 5: 0.2}

@@ -220,7 +220,8 @@ def _of_result(result):
 
 
 def _of_error(error):
-    notes = getattr(error, "__notes__", [])
+    # Which other calls of a map have ended depends on timing.
+    notes = [note for note in getattr(error, "__notes__", []) if "partial_results" not in note]
     return {
         "error": type(error),
         "words": steady(error),

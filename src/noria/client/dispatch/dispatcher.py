@@ -16,7 +16,7 @@ from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.logs.standard_output import ScriptOutput, UnitPrints
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import ChunkFuture, each_result, equal_ranges
+from noria.client.maps.chunks import ChunkFuture, equal_ranges
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
 from noria.client.notebook.futures import ShownFuture
@@ -139,10 +139,8 @@ class CallDispatcher(Generic[F]):
         items = zip(*iterables, strict=False) if is_lazy else partial(read_all, fn, iterables)
         ready = self.prepare_map(fn, items, chunksize)
         window = buffersize or ready.window
-        results = self.calls.map(
-            ready.start, ready.groups, window, timeout, is_lazy=is_lazy, on_run=self._track_map
-        )
-        return results if chunksize == 1 else each_result(results)
+        start = partial(self.calls.map, ready.start, ready.groups, window, timeout, on_run=self._track_map)
+        return start(is_lazy=is_lazy, is_chunked=chunksize != 1)
 
     def prepare_map(
         self, fn: Callable[..., Any], items: ReadItems | Iterator[tuple[Any, ...]], chunksize: int | None

@@ -11,12 +11,13 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, Protocol, TypeVar
 
-from noria.client.dispatch.unread_errors import UnreadError, UnreadErrors
+from noria.client.dispatch.unread_errors import UnreadErrors
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.graph.task_graph import TaskGraph
 from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.call_counter import CallCounter
 from noria.client.maps.mapping import MapFuture, MapRun
+from noria.client.maps.partial_results import StartedCalls
 from noria.client.notebook.futures import ShownFuture
 from noria.client.progress import ProgressBar
 from noria.primitives.concurrency.interpreter_exit import interruptible
@@ -141,15 +142,19 @@ class Submissions:
         timeout: float | None,
         *,
         is_lazy: bool,
+        is_chunked: bool = False,
         on_run: Callable[[MapRun[G, T]], None] = lambda _: None,
-    ) -> Iterator[T]:
-        """Start a `MapRun` over numbered groups of calls, and return its results."""
-        unread = UnreadError(self.errors, "a call of a map")
-        run = MapRun(start, groups, partial(self.window, window), self.drop, is_lazy=is_lazy, unread=unread)
+    ) -> Iterator[Any]:
+        """Start a `MapRun` over numbered groups of calls, and return the result of each call."""
+        started = StartedCalls(is_chunked=is_chunked)
+        start = partial(started.add, start)
+        run = MapRun(
+            start, groups, partial(self.window, window), self.drop, is_lazy=is_lazy, errors=self.errors
+        )
         self._runs.add(run)
         on_run(run)
         self.add_feeder(run)
-        return run.results(timeout)
+        return started.results(run.results(timeout))
 
     def add_feeder(self, feeder: _Feeder) -> None:
         """Let `refill_maps` reach a map."""
@@ -214,6 +219,8 @@ class Submissions:
             if wait and self.bar is not None:
                 self.bar.stop()
         if may_wait:
+            # The program may still read the futures that it holds.
+            self.errors.report(only_lost=True)
             self.files.close()
         if may_wait and self.run is not None:
             self.run.close()

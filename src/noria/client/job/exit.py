@@ -66,15 +66,19 @@ class _FailingStream:
         if self._stream is not None:
             self._stream.flush()
         if sys.is_finalizing():
-            raise OSError("the script has received void results")
+            raise OSError("the script has void or missing results")
+
+
+def fail_exit(reason: str) -> None:
+    """In an exit hook, give the program a failing status and say why. No filter of warnings hides that."""
+    tell(reason)
+    sys.stderr = _FailingStream(sys.stderr)
 
 
 @atexit.register
 def _fail_if_void() -> None:
-    if UNRAISED:
-        for describe in list(UNRAISED.values()):
-            tell(f"ResultsCorrected: {describe()}")
-        sys.stderr = _FailingStream(sys.stderr)
+    for describe in list(UNRAISED.values()):
+        fail_exit(f"ResultsCorrected: {describe()}")
 
 
 def _finish_all(*, stop: bool) -> None:

@@ -10,7 +10,8 @@ and any other map reads them all at the start.
 `chunk_sizes.py` sizes automatic chunks by what `call_costs.py` remembers of their function. `chunks.py`
 splits a chunk whose calls cannot run together, and shares out the rest of one that stops early.
 `input_meter.py` shrinks chunks and windows if the items are large. `call_kinds.py` says which calls count as
-the same function, and `call_counter.py` counts them for the progress bar.
+the same function, and `call_counter.py` counts them for the progress bar. `partial_results.py` keeps what a
+failed map has not delivered.
 
 An automatic chunk must not change any outcome: each call keeps its own result, exception and traceback, and
 `noria.functions.preludes.groups` keeps calls from changing each other's values. A map copies its function

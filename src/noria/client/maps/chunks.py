@@ -30,6 +30,8 @@ T = TypeVar("T")
 Arguments: TypeAlias = tuple[Any, ...]
 Chunk: TypeAlias = tuple[list[Any], Exception | None]
 """The results up to the first failing call, and that call's exception, if any."""
+Stretches: TypeAlias = list[tuple[int, list[Any]]]
+"""Lists of consecutive calls' results, each after the position of its first call."""
 
 SEARCH_PARTS: Final = 16
 """The parts of a chunk that has run out of fuel. Each round of the search pays the whole limit once more."""
@@ -138,6 +140,7 @@ class ChunkFuture(Future[Chunk]):
         self._on_position = on_position
         self._lock = threading.RLock()
         self._results: list[Any] = []
+        self._count = len(calls)
         self._left = [calls]
         self._inner: AnyNetworkFuture | None = None
         self._is_stopping = False
@@ -167,6 +170,15 @@ class ChunkFuture(Future[Chunk]):
         if parts:
             return sum(part.stop() for part in parts) > 0
         return inner.stop() if inner is not None else self.cancelled()
+
+    def arrived(self, first: int) -> Stretches:
+        """Return the results so far, also those behind a failed call. `first` is this chunk's position."""
+        stretches = [(first, self._result[0] if self._result else self._results)]
+        end = first + self._count
+        for part in self._parts.copy():
+            end -= part._count
+            stretches += part.arrived(end)
+        return stretches
 
     def _next(self) -> None:
         """Start the next group of remaining calls."""
@@ -289,7 +301,7 @@ class ChunkFuture(Future[Chunk]):
             if not self._parts[-1].done():
                 self._parts[-1].add_done_callback(self._gather)
                 return
-            part = self._parts.pop()
+            part = self._parts[-1]
             if part.cancelled():
                 self._end_cancelled()
             elif (failure := part.exception()) is not None:
@@ -297,11 +309,13 @@ class ChunkFuture(Future[Chunk]):
             else:
                 results, error = part.result()
                 self._results += results
+                if error is None:
+                    self._parts.pop()
                 if error is not None or not self._parts:
                     self._end(error)
             if self.done():
                 self.stop()
-                self._parts = []
+                return
 
     def _end(self, error: Exception | None) -> None:
         with self._lock:
@@ -317,7 +331,6 @@ class ChunkFuture(Future[Chunk]):
         with self._lock:
             self._inner = None
             self._left.clear()
-            self._results = []
         if not self.done():
             super().cancel()
             self.set_running_or_notify_cancel()

@@ -12,7 +12,7 @@ from concurrent.futures import CancelledError, Future
 from numbers import Real
 from typing import Any, Generic, Protocol, SupportsIndex, TypeAlias, TypeVar
 
-from noria.client.dispatch.unread_errors import UnreadError
+from noria.client.dispatch.unread_errors import UnreadError, UnreadErrors
 from noria.client.maps.chunks import ChunkFuture
 from noria.functions.capture.state.callers import in_this_context
 
@@ -59,6 +59,8 @@ class MapRun(Generic[A, T]):
         Called with the unsubmitted items when the map is cancelled.
     is_lazy
         Consume items as results are read, in the reading thread, instead of as calls end.
+    errors
+        Reports the first error if the program never reads the results.
     """
 
     def __init__(
@@ -69,9 +71,9 @@ class MapRun(Generic[A, T]):
         drop: Callable[[list[A]], None],
         *,
         is_lazy: bool,
-        unread: UnreadError | None = None,
+        errors: UnreadErrors | None = None,
     ) -> None:
-        self._unread = unread
+        self._unread = UnreadError(errors or UnreadErrors(), "a call of a map", self)
         self._submit = in_this_context(submit)
         self._items = items
         self._window = window if callable(window) else lambda: window
@@ -117,21 +119,17 @@ class MapRun(Generic[A, T]):
         except Exception as error:
             # Raise the error in place of the item's result, as if the call had failed.
             self._futures.append(error.with_traceback(None))
-            self._note(error)
+            self._unread.note(error)
             return
         self._futures.append(future)
         self._in_flight += 1
         future.add_done_callback(self._ended)
 
-    def _note(self, error: BaseException | None) -> None:
-        if self._unread is not None:
-            self._unread.note(error)
-
     def _ended(self, future: object) -> None:
         if isinstance(future, ChunkFuture) and future._result is not None:
-            self._note(future._result[1])
+            self._unread.note(future._result[1])
         elif isinstance(future, Future):
-            self._note(future._exception)
+            self._unread.note(future._exception)
         with self._changed:
             self._in_flight -= 1
             self._changed.notify_all()
@@ -154,8 +152,7 @@ class MapRun(Generic[A, T]):
 
     def _results(self, end: float | None) -> Iterator[T]:
         # A program that begins to read meets the first error, or has chosen to do without the rest.
-        if self._unread is not None:
-            self._unread.dismiss()
+        self._unread.dismiss()
         try:
             while True:
                 taken = self._take(end)
