@@ -1,6 +1,7 @@
 """A Python program runs a map without the command line."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -47,7 +48,8 @@ def test_a_map_with_compiled_helpers_resumes_and_draws_like_release_5(tmp_path):
     results = file_with(tmp_path / "results.jsonl", json.dumps(released) + "\n")
     assert run_map(ScriptMap(script, lines, results), UnitFolder(script=script), LIMITS, 1).earlier == 1
     records = []
-    run_map(ScriptMap(script, lines, records.append), UnitFolder(script=script), LIMITS, 1)
+    limits = replace(LIMITS, seed=-80)
+    run_map(ScriptMap(script, lines, records.append), UnitFolder(script=script), limits, 1)
     assert records[0]["result"] == released["result"]
     assert records[0]["fuel"] < released["fuel"] / 4
     # If the bytecode changes after a release, `LineMap` must still accept this id.

@@ -1,4 +1,4 @@
-"""Equal calls draw independent random numbers, and a second run repeats them."""
+"""Equal calls draw independent random numbers, and only a seed repeats them."""
 
 import json
 import os
@@ -17,7 +17,7 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor
-from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers, Repeats
+from noria.client.random_streams import FORMER_SEED, RandomStreams, RepeatedRandomNumbers, Repeats
 from noria.functions.capture.scripts import read_script
 from noria.market.messages import BytesPart, Unit
 from noria.market.miner.admission import check_unit
@@ -68,6 +68,19 @@ def test_calls_maps_and_executors_get_independent_streams():
                 rows += local.map(plain, [0] * 4, chunksize=chunksize)
     assert len(rows) == 36
     assert are_distinct(rows)
+
+
+@pytest.mark.long
+def test_each_run_draws_new_numbers_unless_it_asks_for_the_former_ones(tmp_path):
+    (tmp_path / "draw.py").write_text(
+        "import random, noria\n"
+        "for seed in None, -80:\n"
+        "    with noria.LocalExecutor(1, seed=seed) as executor:\n"
+        "        print(executor.submit(random.random).result())\n"
+    )
+    first, second = (subprocess.check_output([sys.executable, "draw.py"], cwd=tmp_path).split() for _ in "12")
+    assert first[0] != second[0]
+    assert first[1] == second[1] == b"0.061642593592282635"
 
 
 def seeded(function, seed, chunksize=1, count=6):
@@ -159,7 +172,7 @@ def test_a_full_counter_still_tells_equal_things_apart():
 
 
 def test_equal_inputs_of_a_program_get_different_fuel_limits():
-    streams, what = RandomStreams(), os.urandom(8)
+    streams, what = RandomStreams(FORMER_SEED), os.urandom(8)
     assert [streams.fuel_offset(what, 10**9) for _ in range(3)] == [0, 1, 2]
     streams = RandomStreams(7)
     assert sorted(streams.fuel_offset(what, 64 * 16) for _ in range(16)) == list(range(16))
@@ -180,7 +193,14 @@ def test_equal_lines_differ_and_resume_unchanged(tmp_path):
 
     done, results = run("-o", "out")
     assert "draw.py, line 2 seeds a generator" in done.stderr
-    assert len({*results, *run("--seed", "1")[1]}) == 6
+    kept = output.read_text().splitlines()[2]
+    output.write_text(f"{kept}\n")
+    assert run("-o", "out")[1] == results == run("--seed", str(json.loads(kept)["seed"]))[1]
+    output.unlink()
+    other = run("-o", "out")[1]
+    output.unlink()
+    results = run("-o", "out", "--seed=-80")[1]
+    assert len({json.loads(kept)["result"], *other, *results}) == 7
     # The first record has the id that release 0.2.0 wrote, the second is missing.
     call = read_script(script).function("main").call([1], {})
     former = unit_id(pinned("python").program_id, blob_id(call), 10**12).hex()

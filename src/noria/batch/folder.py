@@ -35,13 +35,11 @@ from noria.client.files.places import (
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.unit_files import SCRATCH, UnitFiles
-from noria.client.random_streams import RandomStreams
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import Script, ScriptFunction
 from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
 from noria.functions.preludes.file_setup import with_observers
 from noria.functions.preludes.shortcuts import script_with_shortcuts
-from noria.functions.preludes.streams import HOME as STREAMS
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
@@ -222,11 +220,9 @@ class UnitFolder:
         self.lookups = ScriptLookups(script, self._script.name, self.source, lookups, self._reporter)
         return called
 
-    def observed(self, archive: bytes, streams: RandomStreams) -> bytes:
+    def observed(self, archive: bytes) -> bytes:
         """Return a script's input with observers and shortcuts. The id of its line's record omits them."""
         subjects = "files" if self.lookups and self.lookups.may_look else ""
-        if self.places and not (streams.is_seeded or streams.is_secret) and STREAMS.encode() in archive:
-            subjects = "files draws script"
         return script_with_shortcuts(with_observers(archive, subjects) if subjects else archive)
 
     def program(self, program: ProgramId) -> ProgramId:

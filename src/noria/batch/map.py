@@ -26,7 +26,7 @@ from noria.batch.unit_io import STDIO
 from noria.batch.units import UnitLimits, show_pool
 from noria.client.dispatch.labels import call_label
 from noria.client.futures import CallFuture
-from noria.client.random_streams import RandomStreams, Repeats
+from noria.client.random_streams import FORMER_SEED, RandomStreams, Repeats
 from noria.functions.capture.scripts import ScriptFunction, read_script
 from noria.functions.capture.versions import VersionPair
 from noria.primitives.errors import BadArgument, OperationError
@@ -231,7 +231,7 @@ class LocalRunner(MapRunner):
 
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Queue the unit."""
-        sent = self.folder.observed(archive, self.streams)
+        sent = self.folder.observed(archive)
         future = unit_of(self._runtime, sent, self.fuel, self.folder, self._versions, is_line=True)
         self._unit_ids[future] = self.unit_id(archive)
         if self._logs is not None:
@@ -348,6 +348,11 @@ class LineMap:
         self._reporter = reporter
         self.in_flight: dict[Future[CallResult], tuple[int, int]] = {}
         self.bytes_in_flight = 0
+        self._seed = runner.streams.drawn if called.keys else None
+        """The seed that the records name, because the user has given none."""
+        if self._seed is not None and isinstance(results, FileResults) and results.has_units:
+            self._seed = FORMER_SEED if results.seed is None else results.seed
+        self._streams = runner.streams if self._seed is None else RandomStreams(self._seed)
         self._former_units = Repeats()
         self._warnings = Once()
         self._recorded: set[int] = set()
@@ -401,7 +406,7 @@ class LineMap:
             if isinstance(arguments, MalformedLine):
                 raise arguments
             call = self.called.call(*arguments)
-            archive = line_archive(self.called, call, self.runner.streams, line)
+            archive = line_archive(self.called, call, self._streams, line)
         except (MalformedLine, UnencodableValue, ArchiveTooLarge) as error:
             if self.results.lookup(line, ""):
                 self.counts.earlier += 1
@@ -421,7 +426,8 @@ class LineMap:
             )
         unit = self.runner.unit_id(archive).hex()
         earlier = self.results.lookup(line, unit, self._former(line, call, unit))
-        key = f"{line} {unit}"
+        # A run may be killed after an edit, and before any record names its seed.
+        key = f"{line} {unit if self._seed in (None, FORMER_SEED) else self.runner.unit_id(call).hex()}"
         if earlier is not None and self._lacks_files(line, key):
             self._warn("lines run again if their files are missing in --output-dir or --writes")
             self._recorded.add(line)
@@ -445,8 +451,8 @@ class LineMap:
         from noria.client.resume.old_keys import former_unit_ids
 
         runner = self.runner
-        source = line_archive(self.called, call, runner.streams, line, as_source=True)
-        is_seeded = runner.streams.is_seeded and bool(self.called.keys)
+        source = line_archive(self.called, call, self._streams, line, as_source=True)
+        is_seeded = self._streams.is_seeded and bool(self.called.keys)
         keyed, unkeyed = former_unit_ids(runner.unit_id, call, source, runner.fuel, is_seeded=is_seeded)
         if found == keyed:
             return found
@@ -528,6 +534,8 @@ class LineMap:
         """Save a call's files and return its record. The files come first, so that a kill loses none."""
         files = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future).unit_files
         report = self.runner.report(answer, future)
+        if self._seed is not None:
+            report = {"seed": self._seed, **report}
         try:
             self.runner.folder.save(files, bytes.fromhex(report["unit"]))
         except FileExistsError as error:

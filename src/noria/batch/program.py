@@ -41,10 +41,8 @@ def program_unit(
     if source.id == pinned(SCIENCE).program_id:
         warn_if_unpatched(given)
     fuel = limits.fuel
-    if streams is None and limits.seed is not None:
-        streams = RandomStreams(limits.seed)
-    if streams is not None and b"random_get" in module:
-        fuel -= streams.fuel_offset(source.id + blob_id(given), fuel)
+    if b"random_get" in module:
+        fuel -= (streams or RandomStreams(limits.seed)).fuel_offset(source.id + blob_id(given), fuel)
     return CallFuture(source, given, fuel, lambda outcome: outcome, 0, folder.unit())
 
 

@@ -1,8 +1,8 @@
 """The results file of a map, which allows a killed run to resume.
 
 The file holds one line of JSON per input, appended as calls finish. A complete file is sorted into input
-order, so two runs produce identical bytes. ``line`` counts from 1. ``unit`` identifies the program, source,
-arguments, files and fuel limit; a later run uses it to check that it can reuse the result.
+order. ``line`` counts from 1. ``unit`` identifies the program, source, arguments, files and fuel limit; a
+later run uses it to check that it can reuse the result. ``seed`` is the seed that the first run has drawn.
 """
 
 from __future__ import annotations
@@ -72,6 +72,11 @@ class FileResults:
     path
         The results file, created if missing.
 
+    Attributes
+    ----------
+    seed
+        The seed that the records name, if any.
+
     Raises
     ------
     BadArgument
@@ -85,6 +90,7 @@ class FileResults:
         self._entries: dict[int, Entry] = {}
         self._end = 0
         self._lines = 0
+        self.seed: int | None = None
         try:
             self._descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
         except OSError as error:
@@ -95,6 +101,11 @@ class FileResults:
         except BaseException:
             os.close(self._descriptor)
             raise
+
+    @property
+    def has_units(self) -> bool:
+        """Whether any line in the file has run."""
+        return any(entry.unit for entry in self._entries.values())
 
     def lookup(self, line: int, unit: str, former: str | None = None) -> str | None:
         """Look up a line's result from an earlier run.
@@ -239,6 +250,8 @@ class FileResults:
     def _index(self, record: dict[str, Any], start: int, size: int, *, is_earlier: bool = False) -> None:
         named = record.get("miners")
         miners = tuple(sys.intern(str(each)) for each in named) if isinstance(named, list) else ()
+        if type(record.get("seed")) is int:
+            self.seed = record["seed"]
         unit = record.get("unit", "")
         has_files = isinstance(record.get("files"), list)
         self._entries[record["line"]] = Entry(

@@ -65,13 +65,13 @@ def script_unit(path: Path, function: str, folder: UnitFolder, limits: UnitLimit
     runtime = python_runtime(called.runtime)
     streams = RandomStreams(limits.seed)
     archive = line_archive(called, called.call((), {}), streams, 1)
-    return unit_of(runtime, folder.observed(archive, streams), limits.fuel, folder, called.versions)
+    return unit_of(runtime, folder.observed(archive), limits.fuel, folder, called.versions)
 
 
 def line_archive(
     called: ScriptFunction, call: bytes, streams: RandomStreams, line: int, *, as_source: bool = False
 ) -> bytes:
-    """Give a call the random stream of its line, which is the same in every run, unless that is secret.
+    """Give a call the random stream of its line, unless that is secret.
 
     The helpers become bytecode. With `as_source`, they stay as releases up to 0.5.0 sent them.
     """

@@ -61,8 +61,6 @@ class PreparedFunction:
         The executor's random streams; None leaves each call with the random numbers of its unit.
     pool_watch
         Checks the code of a `Pool`'s calls; None for any other calls.
-    has_places
-        Whether the calls have ``writes=``.
     dropped
         Warns if a call changes a global.
     returns_prints
@@ -83,7 +81,6 @@ class PreparedFunction:
         streams: RandomStreams | None = None,
         *,
         pool_watch: CodeWatch | None = None,
-        has_places: bool = False,
         dropped: DroppedGlobals | None = None,
         returns_prints: bool = False,
     ) -> None:
@@ -112,11 +109,7 @@ class PreparedFunction:
         if self._generators:
             self._generators -= generator_states(idle_generators(function, objects), 0)
         self._writers: dict[bytes, KeyWriter] = {}
-        repeats_draws = streams is not None and not (streams.is_seeded or streams.is_secret)
         self._is_batch = type(function) is FunctionType and function.__code__ is CALL_SOME.__code__
-        # Pools and joblib replace processes whose numbers differ in each run, so their users are told.
-        subjects = ["draws", "pool"] if is_pool or self._is_batch else ["draws"] if has_places else []
-        self._draw_subjects = frozenset(subjects if repeats_draws else ())
         self._map_key = b""
         self._checked = 0
         self._items: ItemState | None = None
@@ -166,8 +159,7 @@ class PreparedFunction:
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(positional, named or {}, index, call)]
-        call = self._keyed(call, list(keys or usual))
-        return self._observed(call, watches_draws=not keys)
+        return self._observed(self._keyed(call, list(keys or usual)))
 
     def group(
         self,
@@ -192,8 +184,7 @@ class PreparedFunction:
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
-        call = self._keyed(call, list(keys or usual))
-        return self._observed(call, watches_draws=not keys)
+        return self._observed(self._keyed(call, list(keys or usual)))
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -247,12 +238,12 @@ class PreparedFunction:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys)
 
-    def _observed(self, call: Call, *, watches_draws: bool = False) -> Call:
+    def _observed(self, call: Call) -> Call:
         self._choice.versions.add(call.unsent.versions)
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
-        subjects = watcher.subjects(call, self._draw_subjects if watches_draws else frozenset())
+        subjects = watcher.subjects(call)
         if self._returns_prints:
             call = returning_prints(call, is_batch=self._is_batch)
             # That observer would lead ``sys.__stdout__`` to the log.

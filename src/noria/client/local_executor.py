@@ -90,7 +90,7 @@ class LocalExecutor(Executor):
     wall_seconds
         Wall-clock limit per call. Exceeding it counts as a machine failure.
     seed
-        Chooses other random numbers. Equal calls always get independent ones, and a second run repeats them.
+        Gives the same random numbers in every run. Equal calls still get independent ones.
     files
         Files and folders that every call gets under these names, which may also be absolute. A
         `pathlib.Path` argument is sent without this. See `docs/guide/files.md`.

@@ -148,7 +148,7 @@ class Executor(BudgetFirst, futures.Executor):
         Run the calls only in enclaves that this rule accepts, and encrypt functions, arguments, results and
         logs. If there are too few, the calls fail with `NoEnclave`. See `docs/guide/confidential.md`.
     seed
-        Chooses other random numbers. Equal calls always get independent ones, and a second run repeats them.
+        Gives the same random numbers in every run. Equal calls still get independent ones.
     files
         Files and folders that every call gets under these names, which may also be absolute. A
         `pathlib.Path` argument is sent without this. See `docs/guide/files.md`.

@@ -1,11 +1,10 @@
-"""Choose the random stream of each call, so that equal calls differ and a second run repeats the first.
+"""Choose the random stream of each call, so that equal calls differ and a seed repeats a run.
 
 A stream depends only on the seed, the call, and the order in which the program makes its calls.
 """
 
 from __future__ import annotations
 
-import multiprocessing
 import operator
 import random
 import re
@@ -28,6 +27,10 @@ COUNTED_MAX: Final = 1 << 17
 KEY_BYTES: Final = 16
 SEED_SHARE: Final = 64
 """A seed lowers a program's fuel limit by less than the limit divided by this."""
+DRAWN_BITS: Final = 53
+"""The size of a seed that Noria draws. Any reader of JSON keeps such a number exact."""
+FORMER_SEED: Final = -80
+"""Gives the numbers that releases up to 0.8.0 gave to every run without a seed."""
 PICKLED_GENERATOR: Final = re.compile(rb"numpy\.random\._pickle|\x06random\x94\x8c\x06Random")
 
 
@@ -67,8 +70,8 @@ class Repeats:
             return count
 
 
-_UNSEEDED: Final = Repeats()
-"""Executors without a seed count together, so that a second one does not repeat the samples of the first."""
+_FORMER_REPEATS: Final = Repeats()
+"""The executors with `FORMER_SEED` count together, as those without a seed did."""
 
 
 class RandomStreams:
@@ -77,9 +80,14 @@ class RandomStreams:
     Parameters
     ----------
     seed
-        The user's seed, or None.
+        The user's seed, or None to draw a new one.
     is_sealed
         Whether the calls are confidential. Without a seed they get a secret one, which no run repeats.
+
+    Attributes
+    ----------
+    drawn
+        The new seed, with which the user can repeat the run; None if the seed is given or secret.
 
     Raises
     ------
@@ -88,19 +96,15 @@ class RandomStreams:
     """
 
     def __init__(self, seed: int | None = None, *, is_sealed: bool = False) -> None:
-        try:
-            self._seed = b"" if seed is None else b"%x" % operator.index(seed)
-        except TypeError:
-            raise TypeError(f"seed must be an integer or None, not {seed!r:.80}") from None
-        self.is_seeded = seed is not None
         self.is_secret = is_sealed and seed is None
-        self._repeats = _UNSEEDED if seed is None and not is_sealed else Repeats()
+        self.drawn = secrets.randbits(DRAWN_BITS) if seed is None and not is_sealed else None
         if self.is_secret:
             # The enclave's own numbers would change with the fuel limit, so long samples would be too rare.
             self._seed = secrets.token_bytes(32)
-        elif seed is None and multiprocessing.parent_process() is not None:
-            # The workers of a process pool start with equal counts.
-            self._seed = multiprocessing.current_process().name.encode()
+        else:
+            self._seed = _encoded(self.drawn if seed is None else seed)
+        self.is_seeded = seed is not None and bool(self._seed)
+        self._repeats = Repeats() if self._seed else _FORMER_REPEATS
         self._states = Repeats()
         self._once = Once()
         self.checks_objects = True
@@ -159,6 +163,13 @@ class RandomStreams:
                 "pass each call its own, such as from rng.spawn(n)",
                 RepeatedRandomNumbers,
             )
+
+
+def _encoded(seed: Any) -> bytes:
+    try:
+        return b"" if operator.index(seed) == FORMER_SEED else b"%x" % seed
+    except TypeError:
+        raise TypeError(f"seed must be an integer or None, not {seed!r:.80}") from None
 
 
 def generator_states(

@@ -52,7 +52,7 @@ def test_a_scripts_seed_gives_the_same_numbers_here_and_on_miners(noria, job):
     Path("draw.py").write_text("import random\ndef main(n=0):\n    return random.random()\n")
     Path("lines").write_text("1\n" * 3)
     words, found = ("draw.py", "--map", "lines", "--output", "out"), []
-    for seed in ((), ("--seed", "0"), ("--seed", "-1")):
+    for seed in (("--seed", "-80"), ("--seed", "0"), ("--seed", "-1")):
         local = results(noria("run", *words, "-j1", *seed))
         assert results(job(*words, *seed)) == local
         found += local
@@ -69,11 +69,11 @@ def test_a_scripts_seed_gives_the_same_numbers_here_and_on_miners(noria, job):
 def test_a_programs_seed_gives_the_same_numbers_here_and_on_miners(noria, job, tmp_path):
     program = place(tmp_path, DRAW)
     words = (program.path, "--output", "out", *FUEL)
-    seeds = [(), *(("--seed", seed) for seed in (0, 1, -1, 10**30))]
+    seeds = [(), (), *(("--seed", seed) for seed in (0, 1, -1, 10**30))]
     found = [written(noria("run", *words, *seed)) for seed in seeds]
     assert len(set(found)) == len(seeds)
-    assert written(noria("run", *words, "--seed", 1)) == found[2]
-    assert written(job(*words, "--seed", 1, program=program)) == found[2]
+    assert written(noria("run", *words, "--seed", 1)) == found[3]
+    assert written(job(*words, "--seed", 1, program=program)) == found[3]
     assert_one_line_error(noria("run", *words, "--seed", "0.5"), 2, "--seed")
 
 

@@ -79,7 +79,7 @@ class ExecutorRunner(MapRunner):
         if self.streams.is_secret:
             # A line's record omits this key, so that the next run recognises the record.
             sent = called.compiled(called.keyed(archive, self.streams.next_key(b"line")))
-        sent = self.folder.observed(sent, self.streams)
+        sent = self.folder.observed(sent)
         shared, _ = split(sent)
         decode = partial(decode_outcome, versions=called.versions, allowed=self.folder.allowed)
         future = self._executor.submit_archive(called.name, sent, decode, shared, label=label)

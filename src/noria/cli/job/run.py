@@ -94,7 +94,7 @@ def run(
         ),
     ] = False,
     formats: FormatOptions,
-    seed: Annotated[int | None, typer.Option(help="Chooses other random numbers.")] = None,
+    seed: Annotated[int | None, typer.Option(help="Gives the same random numbers in every run.")] = None,
     public: Annotated[
         bool,
         typer.Option(

@@ -66,7 +66,6 @@ class SandboxCalls:
             self.choice,
             streams=self.streams,
             pool_watch=self.pool_watch,
-            has_places=self.files.places is not None,
             dropped=self.dropped,
             returns_prints=self.returns_prints,
         )

@@ -51,9 +51,9 @@ class GapWatcher:
             # Packages are compressed, so their code cannot be searched. Only the user's own ties count.
             self._subjects |= {"errors", "clocks", "files"}
 
-    def subjects(self, call: Call, draws: frozenset[str]) -> frozenset[str]:
-        """Return what must be observed in a call or a group, beside the subjects of its `draws`."""
-        subjects = self._subjects | draws
+    def subjects(self, call: Call) -> frozenset[str]:
+        """Return what must be observed in a call or a group."""
+        subjects = self._subjects
         if any(call.code.arguments):
             subjects = subjects | self._subjects_of_arguments(call)
         if "ties" in subjects and call.runtime == STANDARD.runtime:

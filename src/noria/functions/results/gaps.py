@@ -8,14 +8,7 @@ from contextlib import suppress
 from importlib.machinery import PathFinder
 from typing import Final
 
-from noria.primitives.voice import LOGGER, Once
-
 GAP: Final = "gap: "
-REPEATS: Final = (
-    "The calls draw random numbers, and a second run of this program repeats them. For new samples, "
-    "give Pool or joblib's parallel_config another seed= in each run, such as seed=time.time_ns()."
-)
-_ONCE: Final = Once()
 NATIVE: Final = "use NativeExecutor or Pool(native=True)"
 PILLOW_FRAME: Final = r'\.zip/PIL/Image\.py", line \d{1,9}, in '
 """Only the runtime keeps its libraries in an archive, so a native call's traceback does not match."""
@@ -71,11 +64,6 @@ def warning_of_gap(notice: str) -> str:
                 "a call sorts equal numbers, which the sandbox may leave in another order than this machine: "
                 f'pass kind="stable" to get the same order everywhere [used by {place}]'
             )
-        case ["draw", *_]:
-            # This is no warning: the results are right, and a filter must not turn them into errors.
-            if _ONCE.claim():
-                LOGGER.warning(REPEATS)
-            return ""
     return notice
 
 

@@ -7,11 +7,10 @@ carry this module in compiled form. After a change, run ``python -m noria.work.p
 import builtins
 import errno
 import marshal
-import os
-import random
 import sys
 import time
 import zlib
+from types import MethodType
 from typing import Any
 
 TOOL = 5
@@ -29,21 +28,16 @@ IMPORTERS = ("importlib", "_frozen_importlib", "noria_")
 CODECS = ("_decoder", "_encoder")
 FORMATS = ("WEBP", "AVIF")
 """Pillow does not register these formats at all if it lacks their codecs."""
-ENTROPY_READERS = ("random", "secrets", "uuid", "noria_streams")
 
 monitoring: Any = vars(sys).get("monitoring")
 notices: dict[str, Any] = {}
 watched: set[str] = set()
 readings: set[Any] = set()
 """The places at which the present call has read a clock."""
-seeded: set[Any] = set()
-"""The global generators that the unit has seeded itself."""
-discarding: list[Any] = []
-"""The latest place that has built a seeded `RandomState`, which reads entropy and then discards it."""
 
 
 def install(subjects: list[str]) -> None:
-    """Watch ``errors``, ``clocks`` or ``draws`` until the unit ends. Only a ``pool`` tells of draws."""
+    """Watch ``errors`` or ``clocks`` until the unit ends."""
     watched.update(subjects)
     monitoring.use_tool_id(TOOL, "noria")
     monitoring.register_callback(TOOL, monitoring.events.EXCEPTION_HANDLED, _on_handler)
@@ -69,8 +63,6 @@ def _tell(finding: str, frame: Any) -> None:
 
 
 def _is_own(frame: Any) -> bool:
-    if "script" in watched:
-        return bool(sys.modules["noria_lookups"].is_own(frame))
     # Only the modules that steps build have the module itself under this name, and not its dictionary.
     names = frame.f_globals
     return names.get("__builtins__") is builtins and not str(names.get("__name__")).startswith("noria_")
@@ -154,24 +146,23 @@ def _gap_of_library(error: Any) -> str:
     return next((f"error | Pillow's codec for {name}" for name in FORMATS if name in reasons), "")
 
 
-def _on_call(_code: Any, _offset: int, function: Any, first: Any) -> Any:
+def _on_call(_code: Any, _offset: int, function: Any, _first: Any) -> Any:
     """Look at a call. A place that calls something else is switched off, and then runs at full speed."""
     frame = sys._getframe(1)
     if "clocks" in watched and _is_clock(function) and _is_sent(frame):
         _note_reading(frame)
         return None
-    if "draws" in watched and _note_draw(frame, function, first):
-        return None
     return monitoring.DISABLE
 
 
 def _is_clock(function: Any) -> bool:
-    if type(function) is not type(len):
+    # `clock_guest` replaces some built-in functions with static and class methods.
+    if type(function) not in (type(len), staticmethod, MethodType):
         return False
-    name = function.__name__
-    if function.__self__ is time:  # type: ignore[attr-defined]
+    name = getattr(function, "__name__", "")
+    if function is vars(time).get(name):
         return name.removesuffix("_ns") in CLOCKS and name != FUEL_COUNTER
-    return name in ("now", "utcnow")
+    return name in ("now", "utcnow") and function.__module__ in (None, "datetime")
 
 
 def _note_reading(frame: Any) -> None:
@@ -202,53 +193,6 @@ def _is_in_condition(frame: Any) -> bool:
     ends = (end for start, end, _ in code.co_lines() if start <= frame.f_lasti < end)
     end = next(ends)
     return any(frame.f_lasti < branch < end for branch, _, _ in code.co_branches())
-
-
-def _note_draw(frame: Any, function: Any, first: Any) -> bool:
-    """Report a draw from the call's stream. Return whether this place must be watched further."""
-    numpy: Any = sys.modules.get("numpy.random")
-    is_unseeded = first is None or first is monitoring.MISSING
-    owner = function.__self__ if type(function) in (type(len), type(random.seed)) else first
-    if function is os.urandom:
-        frame = _reader(frame)
-        has_drawn = _is_sent(frame) and discarding != [id(frame.f_code), frame.f_lasti]
-    elif numpy and function is numpy.RandomState:
-        discarding[:] = id(frame.f_code), frame.f_lasti
-        has_drawn = is_unseeded and _is_sent(frame)
-    elif numpy and function is numpy.default_rng:
-        has_drawn = is_unseeded
-    elif numpy and (function is numpy.seed or function is numpy.set_state):
-        _note_seed(frame, numpy.mtrand._rand)
-        return True
-    elif owner is vars(random)["_inst"] or (numpy and owner is numpy.mtrand._rand):
-        name = getattr(function, "__name__", "")
-        if name in ("seed", "setstate", "set_state"):
-            _note_seed(frame, owner)
-            return True
-        if owner in seeded or name in ("_seed", "getstate", "get_state") or not hasattr(owner, name):
-            return False
-        has_drawn = True
-    else:
-        return False
-    if has_drawn and not _is_importing():
-        watched.remove("draws")
-        if lookups := sys.modules.get("noria_lookups"):
-            lookups.note(lookups.DREW)
-        if "pool" in watched:
-            _tell("draw | ", frame)
-    return True
-
-
-def _note_seed(frame: Any, generator: Any) -> None:
-    # The stream seeds the generators before each call.
-    if frame.f_globals.get("__name__") not in ENTROPY_READERS:
-        seeded.add(generator)
-
-
-def _reader(frame: Any) -> Any:
-    while frame.f_back and frame.f_globals.get("__name__") in ENTROPY_READERS:
-        frame = frame.f_back
-    return frame
 
 
 if "SUBJECTS" in globals():

@@ -17,8 +17,8 @@ SOUGHT, PROBED, ROOTED = "spa"
 """Patterns that the user's code or a library looks for, and the absolute form of one in the sandbox."""
 FRESH, REMOVED, MADE, FAILED, READ = "frmwt"
 """Paths that are written anew, removed, new folders, written by a failed call, or read in ``/tmp``."""
-DREW, CUT = "dc"
-"""These have no path. The call has drawn random numbers, or notes are missing."""
+CUT = "c"
+"""Says that notes are missing. It has no path."""
 NOTES_MAX = 50_000
 """Enough to write each of a call's 16,384 files under a temporary name, and to rename it."""
 LOOKUPS_MAX = 2_000
