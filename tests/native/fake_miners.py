@@ -226,6 +226,10 @@ class Submitted(asyncio.Future):
             self.is_running = True
             return True
 
+        def on_wait():
+            self.is_running = False
+            return True
+
         def on_result(result):
             self.set_result(result)
             if releases:
@@ -243,6 +247,7 @@ class Submitted(asyncio.Future):
             on_result=on_result,
             on_error=on_error,
             on_start=on_start,
+            on_wait=on_wait,
             folder=folder,
         )
 

@@ -223,12 +223,13 @@ class NativeFuture(NetworkFuture[T]):
             self._is_between_attempts = False
         return super().begin()
 
-    def wait_again(self) -> None:
-        """Let a joined call be cancelled again, because its unit has not run it."""
+    def wait_again(self) -> bool:
+        """Let a call be cancelled again, and return True, if it counts as running but has never run."""
         with self._condition:
-            if self.running():
+            if waits := self.running() and not self._attempts:
                 self._state = PENDING
                 self._is_announced = False
+            return waits
 
     def keep_at_miner(self) -> None:
         """Leave a resumable call's result to a later job. Call it from a callback that could not save it."""

@@ -91,6 +91,28 @@ async def test_a_prepaid_call_leaves_a_miner_that_is_busy_with_other_jobs():
     check_ran_and_paid_once(world)
 
 
+@pytest.mark.parametrize("earlier", [0, 1])
+@virtual
+async def test_a_call_that_overtakes_another_is_the_one_that_runs(earlier, monkeypatch):
+    miner = current(1)
+    async with native_job(miner) as world:
+        await warm_up(world)
+        world.submit(*calls(earlier, 0.2))
+        await asyncio.sleep(0.005)
+        monkeypatch.setattr(miner, "latency", 2 * TRIP)
+        (overtaken,) = world.submit(call_of(SHORT))
+        await asyncio.sleep(0.005)
+        monkeypatch.setattr(miner, "latency", TRIP)
+        (long,) = world.submit(call_of(20))
+        for seconds in 1.5, 10:
+            await asyncio.sleep(seconds)
+            assert miner.running_calls == [long.call]
+            assert (long.is_running, overtaken.is_running) == (True, False)
+        await ended([long, overtaken])
+    assert overtaken.is_running
+    check_ran_and_paid_once(world)
+
+
 @virtual
 async def test_a_waiting_call_is_not_running_costs_nothing_and_keeps_its_time_limit(monkeypatch):
     monkeypatch.setattr(state, "SETUP_SECONDS", 0)

@@ -97,7 +97,9 @@ class WorkUnit:
     on_result, on_error
         Exactly one of these is called, once, when the unit ends.
     on_start
-        Called at most once, before the first miner gets the unit. Returning False cancels the unit.
+        Called before the first miner gets the unit. Returning False cancels the unit.
+    on_wait
+        Called if a native unit turns out to wait after that. If it returns True, `on_start` is called again.
     long_limit
         Fuel limit to use if `fuel_limit` is too low; None to let the unit run out of fuel.
     on_retry
@@ -159,6 +161,7 @@ class WorkUnit:
     on_result: Callable[[VerifiedResult], None]
     on_error: Callable[[Exception], None]
     on_start: Callable[[], bool] = lambda: True
+    on_wait: Callable[[], bool] = lambda: False
     long_limit: int | None = None
     on_retry: Callable[[VerifiedResult], None] = lambda _: None
     kind: Hashable = None

@@ -119,6 +119,8 @@ class Attempt:
         Whether it reserves no money, because an earlier job has probably paid for it.
     is_ahead, ahead_seconds
         Whether it waits for this job's other calls at the miner, and for how long it has done so.
+    unlisted
+        How many reports in a row have not listed it as waiting.
     inline_files
         Its folder, if that travels in its order.
     repeats
@@ -147,6 +149,7 @@ class Attempt:
     stage: OrderStage = OrderStage.UNSENT
     withdrawal: OrderWithdrawal = OrderWithdrawal.NONE
     is_ahead: bool = False
+    unlisted: int = 0
     inline_files: InlineFolder | None = None
     repeats: int = 0
     ahead_seconds: float = 0.0

@@ -169,6 +169,7 @@ class NativeInbox:
                 miner.on_failure(attempt, failure.reason, failure.message)
             self.channel.to_acknowledge.add(failure.number)
             self.channel.has_news.set()
+        miner.room.follow_report()
         miner.payment.on_answer(poll, answer)
         miner.on_change(None)
         return downloads

@@ -10,6 +10,7 @@ from noria.jail.protocol.calls import Call
 from noria.jail.protocol.shapes import shape_of, usable_gpus
 from noria.market.messages import Collected, QueueState
 from noria.market.protocol import units_ahead
+from noria.market.requester.assignment.result_poller import POLLS_MAX
 from noria.market.requester.errors import plain_text
 from noria.market.room import fits, without
 from noria.native.assignment.attempts import Attempt
@@ -148,11 +149,31 @@ class NativeRoom:
         free = without(report.queue.room, (shape_of(each.unit.call) for each in unreported))
         return fits(shape_of(call), free)
 
+    def follow_report(self) -> None:
+        """Note which of the calls that were ordered ahead have begun, according to the miner's new report.
+
+        Orders overtake each other, so such a call may have taken the room of an older one, which is then
+        ahead in its place.
+        """
+        report = self._assignment.report
+        sent = [each for each in self._assignment.attempts.values() if each.is_sent and not each.is_released]
+        # A report also lacks a call whose order has arrived after it. That is ruled out if it counts all
+        # calls, or once the polls that were open at the call's acceptance have been answered.
+        counts_all = report.running + report.queued + report.held >= len(sent)
+        for attempt in sent:
+            may_wait = report.may_wait(attempt) or not attempt.is_accepted
+            attempt.unlisted = 0 if may_wait else attempt.unlisted + 1
+            if attempt.is_ahead and attempt.unlisted > (0 if counts_all else POLLS_MAX):
+                attempt.is_ahead = False
+                placed = (each for each in reversed(sent) if each.unit.is_short and not each.is_ahead)
+                if overtaken := next(filter(report.may_wait, placed), None):
+                    overtaken.is_ahead = True
+
     def move_up(self) -> None:
-        """Note which of the calls that were ordered ahead have room now. The miner starts them in order."""
+        """Note which of the calls that were ordered ahead have room now. The oldest are likely to begin."""
         cores = self._assignment.machine.cores
         memory_bytes = self._assignment.machine.memory_bytes
-        for attempt in self._occupants():
+        for attempt in sorted(self._occupants(), key=lambda each: each.is_ahead):
             cores -= attempt.unit.call.cores
             memory_bytes -= attempt.unit.call.memory_bytes
             if cores < 0 or memory_bytes < 0:

@@ -306,9 +306,6 @@ class NativeAssignment:
                 continue
             if attempt.is_ahead:
                 attempt.ahead_seconds += seconds
-                # A recalled call that stays has overtaken an older order, which then waits in its place.
-                if attempt.is_accepted and not attempt.is_recalled:
-                    queued -= 1
                 continue
             if attempt.is_accepted:
                 waits = queued > 0 if report.queue is None else attempt.number in report.waiting

@@ -178,6 +178,7 @@ class NativePlacement:
         """Mark the calls whose turn has come as running, and recall those that wait too long for it."""
         for attempt in assignment.pending:
             if attempt.is_ahead:
+                self._units.wait_again(attempt.unit)
                 if self._mover.should_recall(attempt):
                     assignment.recall(attempt)
             elif not self._units.begin(attempt.unit):

@@ -168,6 +168,11 @@ class NativeUnitTable:
         unit.is_announced = True
         return unit.work.on_start()
 
+    def wait_again(self, unit: NativeUnit) -> None:
+        """Take `begin` back if all of a unit's orders wait, as they do when others have overtaken them."""
+        if unit.is_announced and unit.work.calls == 1 and all(each.is_ahead for each in unit.attempts):
+            unit.is_announced = not unit.work.on_wait()
+
     def _remove(self, unit: NativeUnit) -> None:
         unit.is_over = True
         del self.open[unit.work]

@@ -156,6 +156,7 @@ class AttemptSeries:
             on_result=future.receive,
             on_error=future.on_error,
             on_start=partial(self._begin, future) if call.connect else future.begin,
+            on_wait=future.wait_again,
             kind=self.kind,
             is_next=self.is_next or future.attempts > 0,
             label=self.label,
