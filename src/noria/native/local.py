@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.standard_output import Logs
+from noria.client.maps.call_counter import CallCounter
 from noria.client.network_futures import AnyNetworkFuture
 from noria.jail.conda.channels import own_channels
 from noria.jail.connections.destinations import AllowList
@@ -166,6 +167,7 @@ class LocalJob:
         self._running: dict[WorkUnit, Call] = {}
         self._is_closed = False
         self.held: Joiner | None = None
+        self.counter = CallCounter()
         """Has the calls that wait for each other, or share a unit."""
         self._note = ""
         self._note_due = 0.0
@@ -355,7 +357,7 @@ class LocalJob:
             seconds=(self._end or time.monotonic()) - self._start,
             note=next((run.note for run in runs if run is not None and run.note), ""),
         )
-        return view if self.held is None else self.held.added_to(view)
+        return self.counter.added_to(view if self.held is None else self.held.added_to(view))
 
     def top_up(self, amount: int) -> None:
         """Raise `JobError`."""

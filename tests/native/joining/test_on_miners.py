@@ -1,8 +1,10 @@
 """Joined calls on a real node."""
 
+import json
 import queue
+import re
 import time
-from concurrent.futures import InvalidStateError
+from concurrent.futures import InvalidStateError, wait
 
 import pytest
 
@@ -12,6 +14,7 @@ from noria.work.units.receipts import Status
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 from tests.native.joining import cases
+from tests.node.networks import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -36,6 +39,23 @@ def executor(tmp_path, monkeypatch):
         noria("network", "down", "--dir", tmp_path / "NORIA_NODE")
 
 
+def check_journal(executor):
+    """Check that the commands show each joined call's line, and count calls."""
+    before = executor.stats()
+    futures = [executor.submit(print, "checked", number) for number in range(200)]
+    assert not wait(futures, cases.WAIT).not_done
+    assert executor.stats().units - before.units < 200
+
+    def row():
+        (listed,) = json.loads(noria("job", "list", "--json").stdout)["jobs"]
+        return listed if listed["calls_done"] == before.calls + 200 else None
+
+    calls = wait_for("the journal", row, cases.WAIT)["calls"]
+    assert calls == before.calls + 200
+    assert f"calls:      {calls} of {calls} have" in noria("job", "show").stdout
+    assert sorted(map(int, re.findall(r"checked (\d+)", noria("job", "logs").stdout))) == list(range(200))
+
+
 def test_joined_calls_keep_their_outcomes_and_share_exactly_what_was_paid(executor, tmp_path):
     while sum(place.done > 0 for place in executor.stats().places) < 2:
         list(executor.map(time.sleep, [0.05] * 8, chunksize=1, timeout=cases.WAIT))
@@ -49,6 +69,7 @@ def test_joined_calls_keep_their_outcomes_and_share_exactly_what_was_paid(execut
     joined.receipt.save(tmp_path / "receipt.json")
     assert verify_receipt_file(tmp_path / "receipt.json").replicas
     cases.own_files(executor)
+    check_journal(executor)
     cases.prove_short(executor)
     read = queue.SimpleQueue()
     with executor._backend._joiner.lock:

@@ -198,6 +198,8 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "done": view.done,
         "failed": view.failed,
         "stopped": view.stopped,
+        "calls": view.calls,
+        "calls_done": view.calls_done,
         "fuel": view.fuel,
         "lacks_units": view.lacks_units,
         "unverified": list(job.unverified),

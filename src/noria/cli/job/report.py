@@ -159,6 +159,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if retried := answer.get("retried"):
         ends.append(f"{count_of(retried, 'attempt')} repeated")
     least = "at least " if answer["lacks_units"] else ""
+    if answer["calls"]:
+        yield "calls", f"{answer['calls_done']:,} of {answer['calls']:,} have returned or raised"
     if answer["units"] or not least:
         yield "units", ", ".join([f"{least}{answer['done']:,} of {answer['units']:,} done", *ends])
         yield "fuel", f"{least}{answer['fuel']:,}"

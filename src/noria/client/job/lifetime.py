@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 class Job(Protocol):
     """A `JobThread`, or what stands in its place."""
 
+    counter: CallCounter
+    """The calls of its executor, for its snapshot."""
+
     def view(self) -> JobView:
         """Return the job's snapshot."""
 
@@ -47,6 +50,7 @@ class JobLifetime:
     ) -> None:
         self.owner = os.getpid()
         self.calls = Submissions(job.close, files, job.is_own_thread)
+        job.counter = self.calls.counter
         self._job = job
         self._console = console
         self._summary = summary

@@ -57,6 +57,7 @@ from noria.client.job.vouched import doubt_of_vouched
 from noria.client.linger.option import seconds_on
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
+from noria.client.maps.call_counter import CallCounter
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.enclaves.rule import protection_of
 from noria.market.enclaves.verifier import EnclaveVerifier
@@ -175,6 +176,7 @@ class JobThread:
         self.unit_runtime: ProgramSource | None = None
         """The runtime that scientific units name; None if it is the job's program, or none has needed it."""
         self.estimates = FuelEstimates()
+        self.counter = CallCounter()
         self._logs = self._new_logs(LogWriter(self._journal_row))
         self.wallet = settings.wallet or open_wallet()
         self._threads = JobLoop()
@@ -349,6 +351,8 @@ class JobThread:
                 unit.on_error(failure)
             self._running = None
             return
+        if (lifecycle := self._runner.lifecycle) is not None:
+            lifecycle.writer.add_calls = self.counter.added_to
         self._add_early(self._runner)
         tasks.spawn(self._recover_orphans(self._journal))
         if self._local_runs is not None:
@@ -484,7 +488,7 @@ class JobThread:
         if self._final is not None:
             return self._final
         if runner is not None:
-            return runner.view()
+            return self.counter.added_to(runner.view())
         settings = self.settings
         return JobView(
             state="new" if self._running is None else "opening",

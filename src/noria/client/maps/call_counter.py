@@ -1,11 +1,14 @@
-"""Count submitted and finished calls for the progress bar."""
+"""Count submitted and finished calls for the progress bar and the job's snapshot."""
 
 from __future__ import annotations
 
 import itertools
 import threading
 from concurrent.futures import Future
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from noria.market.requester.status import JobView
 
 
 class CallCounter:
@@ -22,6 +25,14 @@ class CallCounter:
         self.ended = 0
         self.cancelled = 0
         self.reading: tuple[int, int] | None = None
+
+    def added_to(self, view: JobView) -> JobView:
+        """Return a job's snapshot with these counts."""
+        from msgspec.structs import replace
+
+        with self._lock:
+            calls = self.expected - (self.reading is not None)
+            return replace(view, calls=calls, calls_done=self.ended - self.cancelled)
 
     def next_index(self) -> int:
         """Return the next call index, starting at 0."""

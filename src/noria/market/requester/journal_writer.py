@@ -68,6 +68,8 @@ class JournalWriter:
     ) -> None:
         self.is_asked_to_close = False
         """Whether another process has asked to close the job."""
+        self.add_calls: Callable[[JobView], JobView] = lambda view: view
+        """Completes a snapshot with the counts of calls, which only the executor knows."""
         self._journal = journal
         self._config = config
         self._requester = requester
@@ -197,7 +199,7 @@ class JournalWriter:
         """Write the buffered receipts and the job's status if due or forced; return whether it did."""
         if self._journal is None or self.row is None or (not force and self._clock() < self._next_write):
             return False
-        view = get_view()
+        view = self.add_calls(get_view())
         try:
             if self._results:
                 with closing(UnitListing(self._journal, self.row)) as listing:

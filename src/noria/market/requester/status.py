@@ -173,6 +173,8 @@ class JobView(msgspec.Struct, frozen=True):
     units, done, failed, stopped, waiting
         Units submitted, verified, failed, cancelled, and not yet sent to a miner. Releases without `stopped`
         counted cancelled units as failed.
+    calls, calls_done
+        The executor's calls, and those that have returned or raised; None if unknown. A unit may hold many.
     fuel
         Total fuel of the verified units.
     max_running, held_back
@@ -276,6 +278,8 @@ class JobView(msgspec.Struct, frozen=True):
     waits: tuple[WaitView, ...] = ()
     retried: int = 0
     note: str = ""
+    calls: int | None = None
+    calls_done: int | None = None
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:

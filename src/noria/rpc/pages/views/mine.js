@@ -133,6 +133,7 @@ async function progress(job) {
   }
   const { done, units: total, retried } = shown(job);
   const remarks = [
+    job.calls > total && `with ${count(job.calls_done)} of ${count(job.calls)} calls`,
     job.done_but_failed && `${count(job.done_but_failed)} of them failed`,
     job.failed && `${count(job.failed)} without a result`,
     job.stopped && `${count(job.stopped)} stopped`,
