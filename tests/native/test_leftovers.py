@@ -20,7 +20,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria import FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, SandboxWarning
+from noria import FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed
 from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.jail import worker
 from noria.native.functions import NativeFunction
@@ -141,11 +141,8 @@ def test_the_environment_stays_on_this_machine(monkeypatch):
     assert environ["TOKEN"].encode() not in b"".join(pieces)
 
 
-def test_a_variable_or_a_file_that_a_call_would_miss_gives_a_warning(executor, monkeypatch):
-    monkeypatch.setenv("RATE", "2")
-    with pytest.warns(SandboxWarning, match=r"\$RATE"):
-        NativeFunction(lambda: os.getenv("RATE", "1")).call(())
-    with pytest.warns(FileNotSent, match=r"jails\.py"):
+def test_a_call_that_misses_a_file_beside_its_module_fails(executor):
+    with pytest.raises(FileNotSent, match=r"jails\.py"):
         executor.submit(lambda: Path(__file__).with_name("jails.py").exists()).result()
 
 

@@ -261,8 +261,6 @@ class UnitFolder:
             If a file cannot be written.
         """
         files = ended.returned
-        if self.lookups is not None:
-            self.lookups.review(ended)
         if self.writer is not None:
             placed, files = self.writer.places.split(files)
             with _disk_errors(self.writer.places.base):

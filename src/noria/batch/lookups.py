@@ -58,11 +58,9 @@ class ScriptLookups:
             self._check(survey(None, values).strings)
 
     def review(self, files: UnitFiles) -> None:
-        """Check what a finished call has looked for."""
+        """Check what a finished call has looked for. It may raise `FileNotSent`."""
         for category, text in self._review(files.returned, files.report).items():
-            # A line's arguments are only text, so no remedy with a `Path` would work.
-            in_flags = re.sub(r", (because writes=|which stays on).*", ": name it with --files", text)
-            self._warn(category, in_flags.partition(", or wait for that call")[0])
+            self._warn(category, with_file_flags(text))
 
     def _check(self, texts: list[str]) -> None:
         for category, text in surprises(self._names, texts, self._source).items():
@@ -71,6 +69,12 @@ class ScriptLookups:
     def _warn(self, category: type[Warning], text: str) -> None:
         if self._warned.claim(category):
             self._reporter.warn(one_line(text))
+
+
+def with_file_flags(text: str) -> str:
+    """Reword a message about a missed file. A line's arguments are only text, so no `Path` would help."""
+    text = re.sub(r", (because writes=|which stays on).*?(?=\. To accept|\Z)", ": name it with --files", text)
+    return text.partition(", or wait for that call")[0]
 
 
 def _is_main_block(statement: ast.stmt) -> bool:

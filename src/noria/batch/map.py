@@ -21,7 +21,7 @@ from noria.batch.inputs.parameters import read_parameters
 from noria.batch.inputs.reading import InputFormat, Inputs, open_inputs
 from noria.batch.reporting import QUIET, REFRESH_SECONDS, BatchProgress, BatchReporter
 from noria.batch.results import Entry, FileResults, OnRecord, StreamResults, held_results
-from noria.batch.script import CallResult, line_archive, python_runtime, result_record, unit_of
+from noria.batch.script import CallResult, line_archive, python_runtime, result_record, reviewed, unit_of
 from noria.batch.unit_io import STDIO
 from noria.batch.units import UnitLimits, show_pool
 from noria.client.dispatch.labels import call_label
@@ -533,7 +533,7 @@ class LineMap:
     def record_of(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
         """Save a call's files and return its record. The files come first, so that a kill loses none."""
         files = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future).unit_files
-        report = self.runner.report(answer, future)
+        report = self.runner.report(reviewed(answer, files, self.runner.folder), future)
         if self._seed is not None:
             report = {"seed": self._seed, **report}
         try:

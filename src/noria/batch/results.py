@@ -18,6 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, Self, TypeAlias
 
+from noria.primitives.differences import NAMES
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
@@ -231,7 +232,11 @@ class FileResults:
             raise OperationError(f"{self.path} is being written by another process: wait for it, or stop it")
 
     def _read(self) -> None:
-        """Index the existing records and truncate an incomplete last line."""
+        """Index the existing records and truncate an incomplete last line.
+
+        A line that has failed for a difference runs again, because ``--allow`` changes no unit's id.
+        """
+        unallowed: set[str] = set()
         with os.fdopen(os.dup(self._descriptor), "rb") as stream:
             stream.seek(0)
             for number, data in enumerate(iter(lambda: stream.readline(RECORD_BYTES_MAX), b""), start=1):
@@ -244,8 +249,11 @@ class FileResults:
                     )
                 self._index(record, self._end, len(data), is_earlier=True)
                 self._end += len(data)
+                if isinstance(error := record.get("error"), dict) and error.get("type") in NAMES:
+                    unallowed.add(record.get("unit", ""))
         if os.fstat(self._descriptor).st_size > self._end:
             os.ftruncate(self._descriptor, self._end)
+        self.discard(units=unallowed)
 
     def _index(self, record: dict[str, Any], start: int, size: int, *, is_earlier: bool = False) -> None:
         named = record.get("miners")

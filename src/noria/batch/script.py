@@ -10,7 +10,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.batch.folder import UnitFolder
+from noria.batch.lookups import with_file_flags
 from noria.batch.units import ADVICE, STATUS_NAMES, UnitLimits
+from noria.client.files.errors import FileNotSent
+from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.functions.capture.scripts import ScriptFunction, read_script
@@ -131,6 +134,21 @@ def decode_outcome(
     ending = "".join(f"{note}\n" for note in notes if note)
     traceback = cause.text + ending if isinstance(cause, RemoteTraceback) else None
     return CallResult(None, CallFailure(kind, message, traceback), log)
+
+
+def reviewed(answer: CallResult, files: UnitFiles, folder: UnitFolder) -> CallResult:
+    """Return a call's outcome, or a failure if it has missed a file. Its own files are then dropped."""
+    try:
+        if folder.lookups is not None:
+            folder.lookups.review(files)
+    except FileNotSent as error:
+        files.returned = {}
+        # An error about a file has its own advice, but an empty listing may end in any other.
+        if answer.failure is None or answer.failure.type != FileNotFoundError.__name__:
+            traceback = answer.failure.traceback if answer.failure else None
+            failure = CallFailure(FileNotSent.__name__, with_file_flags(str(error)), traceback)
+            return CallResult(None, failure, answer.log)
+    return answer
 
 
 def _advice(error: Exception) -> str:

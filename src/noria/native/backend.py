@@ -124,6 +124,8 @@ class NativeBackend:
             from noria.native.resume.project import open_history
 
             self._history = open_history(self.calls.run, native)
+            if self._history is not None and self.project_return is not None:
+                self._history.missed = self.project_return.missed
         self.frozen: FrozenProject | None = None
         """What a detached job's calls get in place of the view's answers."""
         # The header takes one part.

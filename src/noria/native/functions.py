@@ -434,7 +434,7 @@ def _decode(
     /,
     **options: Any,
 ) -> Any:
-    check_lookups(report.files().inputs([]) if left else [], left, builder)
+    check_lookups(report.files().inputs([]) if left else [], left, builder, has_raised=has_raised(stdout))
     check_misses(report.misses, builder, name, has_raised=has_raised(stdout))
     filters.check(name, report.text)
     warn_of_handlers(name, options["code"], report.text)

@@ -481,6 +481,9 @@ class NativeFuture(NetworkFuture[T]):
             usual = partial(decode, stdout, report, files=result.files)
             with files.decoding(files.source):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
+            files.check_lookups([returned_name(entry) for entry in entries])
+            if project is not None:
+                project.check_lookups()
         except Exception as error:
             files.discard((returned_name(entry) for entry in entries if not is_kept(entry.path, call)), error)
             if is_unallowed(error) and may_split:

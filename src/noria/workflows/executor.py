@@ -119,8 +119,6 @@ class RuleExecutor(AbstractExecutor):  # type: ignore[misc]
                     self._run = open_run(self.workflow, self._secrets, partial(self._warn_once, "opening"))
             except (Error, OSError, ValueError) as error:
                 raise ApiError(f"Noria cannot start: {error}") from error
-            # The session knows more exactly which variables a job needs.
-            warnings.filterwarnings("ignore", message=r"a call reads \$")
             warnings.showwarning = partial(self._show_warning, warnings.showwarning)
         return self._run
 

@@ -83,10 +83,9 @@ def test_each_call_gets_only_its_own_path(world):
     paths = [Path(name) for name in "abc"]
     for path in paths:
         path.write_text(f"record {path}\n")
-    with confidential(BONDED) as executor:
+    with confidential(BONDED, allow=[FileNotSent]) as executor:
         assert executor.submit(len, "no folder").result(WAIT_SECONDS) == 9
-        with pytest.warns(FileNotSent):
-            found = list(executor.map(read_record, paths, timeout=WAIT_SECONDS))
+        found = list(executor.map(read_record, paths, timeout=WAIT_SECONDS))
         assert found == [(f"record {name}\n", [name]) for name in "abc"]
 
 

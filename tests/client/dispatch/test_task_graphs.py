@@ -21,7 +21,7 @@ import numpy
 import pytest
 import threadpoolctl
 
-from noria import CannotTravel, LocalExecutor, Remote, UnencodableValue
+from noria import CannotTravel, FileNotSent, LocalExecutor, Remote, UnencodableValue
 from noria.client.calls import PreparedFunction
 from noria.client.graph.task_graph import TaskGraph
 from noria.client.graph.values import copied
@@ -189,10 +189,9 @@ def test_a_copy_keeps_the_structure_and_shares_nothing_that_can_change() -> None
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:.*will not find .*private")
 def test_a_dependant_gets_its_own_paths_but_none_that_a_future_returns(local: Any, tmp_path: Path) -> None:
-    def look(own: Path, returned: object, _: object) -> tuple[str, bool]:
-        return own.read_text(), Path(str(returned)).exists()
+    def look(own: Path, returned: object, _: object) -> None:
+        assert (own.read_text(), Path(str(returned)).exists()) == ("text", False)
 
     own, private, loaded = tmp_path / "own", tmp_path / "private", gate(local)
     own.write_text("text")
@@ -200,7 +199,7 @@ def test_a_dependant_gets_its_own_paths_but_none_that_a_future_returns(local: An
     returned = local.submit(lambda name: Path(name), str(private))
     looks = [local.submit(look, own, first, other) for first in (returned, loaded) for other in (0, Box(0))]
     loaded.set_result(private)
-    assert [future.result(PATIENCE) for future in looks] == [("text", False)] * 4
+    assert [type(future.exception(PATIENCE)) for future in looks] == [FileNotSent] * 4
     assert looks[0].files == {}
 
 

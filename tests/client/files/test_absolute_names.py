@@ -69,7 +69,7 @@ def test_a_name_that_the_input_lacks_stays_private_and_the_advice_works(tier, pr
 
 
 @pytest.mark.long
-def test_compiled_code_follows_the_link_and_a_jail_without_it_causes_a_warning(project, monkeypatch):
+def test_compiled_code_follows_the_link_and_a_jail_without_it_fails_the_call(project, monkeypatch):
     require_jail()
     name = f"{project}/data/a.txt"
     variables = []
@@ -84,8 +84,8 @@ def test_compiled_code_follows_the_link_and_a_jail_without_it_causes_a_warning(p
         assert made.submit_command(["cat", name]).result() == b"one"
         # A released miner overlooks the hints.
         monkeypatch.setattr("noria.jail.machine.hints_in", lambda _: JailHints())
-        with pytest.warns(FileNotSent, match="which was sent"):
-            assert not made.submit(lambda: os.path.exists(name)).result()
+        with pytest.raises(FileNotSent, match="which was sent"):
+            made.submit(lambda: os.path.exists(name)).result()
     assert variables == [(), ()], "a miner of release 0.3.0 refuses a header with variables"
 
 

@@ -248,7 +248,7 @@ def clean(path):
 def test_a_call_that_has_missed_a_file_removes_nothing(mirrored):
     Path("labels").mkdir()
     Path("labels/a.txt").touch()
-    with mirrored(writes=["data"]) as executor, pytest.warns(FileNotSent):
+    with mirrored(writes=["data"], allow=[FileNotSent]) as executor:
         executor.submit(clean, A).result()
     assert A.exists()
     assert "keep it" in named()[str(A)]

@@ -138,7 +138,7 @@ def test_the_script_gets_the_real_names_back(script):
         assert run(lab.tables.place) == lab.tables.place()
         with pytest.warns(FileNotSent, match="'withheld-folder' in place of"):
             run(lab.tables.above)
-        with pytest.warns(FileNotSent, match="telling-project/settings.toml"):
+        with pytest.raises(FileNotSent, match="telling-project/settings.toml"):
             run(looks_beside_its_caller)
         assert not is_told()
     """

@@ -1,4 +1,4 @@
-"""A call that misses a file which a plain process finds gets a warning, and no other call does."""
+"""A call that misses a file which a plain process finds fails or gets a warning, and no other call does."""
 
 import base64
 import glob
@@ -99,7 +99,10 @@ def define(tmp_path, monkeypatch):
 
 def told(action):
     with warnings.catch_warnings(record=True, action="always") as caught:
-        action()
+        try:
+            action()
+        except FileNotSent as error:
+            return [str(error)]
     return [str(one.message) for one in caught if one.category in (FileNotSent, FileNotWritten)]
 
 
@@ -121,7 +124,7 @@ def write_part():
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
-def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define, sandbox):
+def test_a_call_in_the_sandbox_fails_exactly_if_the_file_makes_a_difference(define, sandbox):
     works = {case: define(f"{case[0]}\n{case[1]}", case[2]) for case in CASES}
     without = {case: work(1) for case, work in works.items()}
     for case, work in works.items():
@@ -130,7 +133,7 @@ def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define, sandbo
     with LocalExecutor(1, files=["parts"]) as sending:
         for case, work in works.items():
             assert work(1) != without[case], case
-            assert len(warnings_of(sandbox, work, 1)) == 1, case
+            assert type(sandbox.submit(work, 1).exception()) is FileNotSent, case
             assert not warnings_of(sending, work, 1), case
 
 
@@ -143,8 +146,8 @@ def test_a_late_call_of_a_chunk_reports_its_miss(define, runtime, request):
     # The larger chunk has more misses than a unit can note.
     count = 2100 if runtime == "python" else 20
     work = define("return int(os.path.exists(f'parts/part-{number}.txt'))")
-    with LocalExecutor(1, runtime=runtime) as executor, pytest.warns(FileNotSent, match="part-1"):
-        assert list(executor.map(work, range(count, 0, -1), chunksize=count)) == [0] * count
+    with LocalExecutor(1, runtime=runtime) as executor, pytest.raises(FileNotSent, match="part-1"):
+        list(executor.map(work, range(count, 0, -1), chunksize=count))
 
 
 @pytest.mark.long
@@ -177,8 +180,7 @@ def test_a_native_call_reports_what_it_has_missed(define):
         assert not told(lambda: [executor.submit(work, 1).result() for work in works])
         write_part()
         for work in works:
-            assert len(told(lambda: executor.submit(work, 1).result())) == 1, work  # noqa: B023
-        assert (future := executor.submit(works[0], 1)).result() is False
+            assert type((future := executor.submit(work, 1)).exception()) is FileNotSent, work
         assert future.log == ""
     with NativeExecutor.local(1, memory="512 MiB", files=["parts"]) as executor:
         assert not told(lambda: [executor.submit(work, 1).result() for work in works])

@@ -121,13 +121,13 @@ def test_only_code_that_needs_a_hidden_folder_is_warned(function, path, words, i
         submit()
 
 
-def test_a_call_that_misses_the_neighbour_of_an_absolute_path_is_warned(tier):
+def test_a_call_that_misses_the_neighbour_of_an_absolute_path_fails(tier):
     with tier() as made:
         for work in (
             lambda path: path.with_name("b é.txt").exists(),
             lambda path: [*path.parent.glob("*.txt")],
         ):
-            with pytest.warns(FileNotSent, match=r"will not find '/.*/data/b é\.txt'"):
+            with pytest.raises(FileNotSent, match=r"will not find '/.*/data/b é\.txt'"):
                 made.submit(work, A.absolute()).result()
 
 

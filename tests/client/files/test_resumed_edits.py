@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria import FileNotSent, LocalExecutor
+from noria import LocalExecutor
 from noria.client.resume.program import current_script_run
 from noria.client.resume.record import ResultRecord
 from tests.client.files.differential import named
@@ -96,12 +96,6 @@ def test_a_rerun_that_undoes_a_later_edit_is_named():
     run(SANDBOX, (append, A, "1"), (append, A, "2"))
     run(SANDBOX, (append, A, "1"), env={"MORE": "!"}, changed="rerun")
     assert (A.read_text(), list(named())) == ("one1!", [str(A)])
-
-
-def test_a_reused_result_warns_again_of_its_missed_file(tier):
-    for is_reused in False, True:
-        with pytest.warns(FileNotSent, match="data/a.txt"):
-            assert run(tier, (os.path.exists, str(A))) == [(False, is_reused)]
 
 
 def test_items_may_be_added_and_reordered():

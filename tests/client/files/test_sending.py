@@ -287,7 +287,7 @@ def _helper():
 
 
 @pytest.mark.parametrize(
-    ("function", "arguments", "files", "warns"),
+    ("function", "arguments", "files", "fails"),
     [
         (counts_global, (), None, True),
         (counts_global, (), ["data"], False),
@@ -306,16 +306,14 @@ def _helper():
     ],
 )
 @pytest.mark.long
-def test_looking_for_a_file_that_stays_here_warns_once(function, arguments, files, warns, monkeypatch):
-    with (
-        LocalExecutor(1, files=files) as made,
-        warnings.catch_warnings(record=True, action="always") as caught,
-    ):
+def test_looking_for_a_file_that_stays_here_fails_each_call(function, arguments, files, fails, monkeypatch):
+    with LocalExecutor(1, files=files) as made:
         # An executor that starts in a new home would first build its runtime there.
         monkeypatch.setenv("HOME", str(Path.cwd().parent))
         for _ in range(2):
-            made.submit(function, *arguments).result()
-    assert [each.category for each in caught].count(FileNotSent) == warns
+            assert isinstance(
+                made.submit(function, *arguments).exception(), FileNotSent if fails else type(None)
+            )
 
 
 @pytest.mark.parametrize(

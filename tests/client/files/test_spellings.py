@@ -25,7 +25,7 @@ from noria.client.files.output import OutputFolder
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.datasets.listing import DataError, Listing
-from noria.primitives.errors import BadArgument
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.runtimes import catalogue
 from tests.client.files.folding import fold_below
 from tests.native.jails import require_jail
@@ -177,7 +177,7 @@ def test_a_spelling_that_works_only_here_gets_its_cause(executor):
     with executor(files=["data"]) as made:
         for function in probes, lists:
             assert made.submit(function, "data/a.txt").result()
-            with pytest.warns(FileNotSent, match=r"ignores case, and takes 'DATA/a\.txt' for 'data/a\.txt'"):
+            with pytest.raises(FileNotSent, match=r"ignores case, and takes 'DATA/a\.txt' for 'data/a\.txt'"):
                 made.submit(function, "DATA/a.txt").result()
 
 
@@ -242,13 +242,14 @@ def test_an_earlier_spelling_makes_way_for_a_changed_call(disk):
 
 
 @pytest.mark.long
-def test_a_command_warns_of_a_script_that_misspells_its_file(disk):
+def test_a_command_fails_a_script_that_misspells_its_file(disk, capsys):
     script = Path("main.py")
     script.write_text("import os\ndef main():\n    return os.path.exists('data/A.txt')\n")
-    with pytest.warns(UserWarning, match=r"main\.py will not find.*ignores case"):
+    with pytest.raises(OperationError, match="1 of 1 lines failed"):
         run_map(
             ScriptMap(script, None, print), UnitFolder(["data"], script=script), UnitLimits(10**10, 200), 1
         )
+    assert "ignores case" in capsys.readouterr().out
 
 
 def test_finders_files_change_no_hash(project, monkeypatch):

@@ -10,11 +10,12 @@ from noria.functions.capture.scripts import read_script
 from noria.functions.capture.state.survey import CaptureOptions
 from noria.functions.captured import capture
 from noria.functions.results.misses import UnsentState
+from noria.primitives.differences import Allowed
 
 pytestmark = pytest.mark.slow
 
 CONFIG = {"config.py": "RATE = 5\ndef load(): return 1", "plugin.py": ""}
-WARNED = {
+FAILING = {
     "import os\ndef call(): return os.environ.get('STUDY_LEVEL')": 'env={"STUDY_LEVEL"',
     "import os\ndef call(): return 'study_level'.upper() in os.environ": "STUDY_LEVEL",
     "from os import getenv as get\ndef call(): return get('STUDY_LEVEL')": "STUDY_LEVEL",
@@ -29,6 +30,8 @@ WARNED = {
     "RATE = 5\ndef call():\n try: return globals()['ETAR'[::-1]]\n except KeyError: return 1": "study.RATE",
     "RATE = 5\ndef call():\n try: return eval('ETAR'[::-1])\n except Exception: return 1": "study.RATE",
     "def call():\n try: __import__('nigulp'[::-1])\n except ImportError: return 1": r'packages=\["plugin"\]',
+}
+WARNED = {
     "import functools\n@functools.cache\ndef big(): return bytearray(2 << 20)\nbig()\ndef call(): big()": (
         "the cache of big"
     ),
@@ -42,12 +45,13 @@ WARNED = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("text", "pattern"), WARNED.items(), ids=range(len(WARNED)))
-def test_a_warning_names_what_stayed_behind(text, pattern, sandbox, load, monkeypatch):
+@pytest.mark.parametrize(("text", "pattern"), (FAILING | WARNED).items(), ids=range(len(FAILING | WARNED)))
+def test_an_error_or_a_warning_names_what_stayed_behind(text, pattern, sandbox, load, monkeypatch):
     monkeypatch.setenv("STUDY_LEVEL", "secret value")
     study = load(text, CONFIG)
-    with pytest.warns(SandboxWarning, match=pattern):
+    with (pytest.raises if text in FAILING else pytest.warns)(SandboxWarning, match=pattern) as told:
         sandbox.submit(study.call).result()
+    assert text in WARNED or "allow=" in str(told.value)
     with warnings.catch_warnings(action="ignore"):
         assert b"secret value" not in capture(study.call).part
 
@@ -74,17 +78,17 @@ def test_a_variable_is_judged_as_it_was_at_submit(sandbox, load, monkeypatch):
 def test_a_miss_arrives_beside_another_warning_and_an_extended_result(sandbox, load, monkeypatch):
     monkeypatch.setenv("STUDY_LEVEL", "5")
     study = load("import os\ndef call(): return list({0.5, 2.5}), KeyError(os.getenv('STUDY_LEVEL'))")
-    with pytest.warns(SandboxWarning) as caught:
-        assert isinstance(sandbox.submit(study.call).result()[1], KeyError)
-    assert ["STUDY_LEVEL" in str(one.message) for one in caught] == [False, True]
+    with warnings.catch_warnings(action="ignore"):
+        assert isinstance(sandbox.submit(study.call).exception(), SandboxWarning)
+        with LocalExecutor(1, allow=[SandboxWarning]) as allowing:
+            assert isinstance(allowing.submit(study.call).result()[1], KeyError)
 
 
 def test_each_call_of_a_scientific_group_reports(sandbox, load, monkeypatch, science):
     monkeypatch.setenv("STUDY_LEVEL", "5")
     study = load("import os, numpy\ndef call(name): return numpy.size(os.getenv(name))")
-    with pytest.warns(SandboxWarning, match="STUDY_LEVEL") as caught:
-        assert list(sandbox.map(study.call, ["A", "STUDY_LEVEL", "B"], chunksize=3)) == [1, 1, 1]
-    assert len(caught) == 1
+    with pytest.raises(SandboxWarning, match=r"STUDY_LEVEL.*allow="):
+        list(sandbox.map(study.call, ["A", "STUDY_LEVEL", "B"], chunksize=3))
 
 
 @pytest.mark.parametrize(
@@ -137,7 +141,7 @@ def test_a_package_that_cannot_be_copied_is_imported_with_a_warning(load):
 )
 def test_a_miners_nonsense_is_ignored(word):
     with warnings.catch_warnings(record=True) as caught:
-        UnsentState().listener()(f"missed: {word} variable:PATH attribute:os.sep")
+        UnsentState().listener(Allowed())(f"missed: {word} variable:PATH attribute:os.sep")
     assert caught == []
 
 

@@ -348,7 +348,7 @@ def test_a_method_that_no_code_names_does_not_bring_the_command_line(sandbox, lo
     assert b"--rate" not in capture(study.plain).call([options]).archive
     assert sandbox.submit(study.parsed, options).result() == ["--rate", "7"]
     assert sandbox.submit(options.parse).result() == ["--rate", "7"]
-    with pytest.warns(SandboxWarning, match="sys.argv"):
+    with pytest.raises(SandboxWarning, match=r"sys\.argv.*allow="):
         sandbox.submit(study.hidden, options).result()
 
 

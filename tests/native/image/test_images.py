@@ -279,7 +279,7 @@ def test_a_miss_is_loud_even_if_the_call_hides_it(script):
         with pytest.warns(SandboxWarning, match=r"lab\\.Net.*packages=\\['lab'\\]"):
             assert run(lambda data: lab.SIZE * pickle.loads(data).size(), pickle.dumps(lab.Net())) == 4
         os.environ["SCALE"] = "2"
-        with pytest.warns(SandboxWarning, match=r"\\$SCALE"):
+        with pytest.raises(SandboxWarning, match=r"\\$SCALE"):
             run(lambda: os.getenv("scale".upper()))
     """
     script(text, lab="SIZE = 2\nclass Net:\n    def size(self): return SIZE")
@@ -302,8 +302,8 @@ def test_a_package_brings_the_data_that_it_names(script):
         assert b"private" not in payload(tables.read)
         run = runner(packages=["lab"])
         assert run(tables.resource, "other.txt") == "private" and run(tables.exists, "a.csv")
-        with pytest.warns(FileNotSent, match=r"\\.env"):
-            assert not run(tables.exists, ".env")
+        with pytest.raises(FileNotSent, match=r"\\.env"):
+            run(tables.exists, ".env")
     """
     files = {"lab/one.txt": "1", "lab/other.txt": "private", "lab/rates/a.csv": "", "lab/rates/.env.txt": ""}
     script(text.replace(".env", ".env.txt"), lab__init="", lab__tables=tables, **files)

@@ -7,10 +7,10 @@ from tests.native.joining.programs import run, steady
 
 STATE = ("left", "in_process", "in_jail")
 FIRST_CASE = re.compile(
-    r"(?<=FileNotSent: act ).*|'[^']*'(?= stays on this machine)"
+    r"'[^']*'(?= stays on this machine)"
     r"|'[^']*'(?= may differ[^:]*: a call looked for it)|\d+(?= files may differ)"
 )
-"""A function tells once of unsent and of kept files, and describes the call which has ended first.
+"""A function tells once of kept files, and describes the call which has ended first.
 
 A call that lists a folder has missed those files that others have returned before its own end.
 """

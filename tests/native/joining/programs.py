@@ -121,7 +121,9 @@ def run(program, make_executor, folder, *, join):
         warnings.simplefilter("always")
         has_timeout = any(step.kind == "timeout" for step in program.steps)
         limits = {"time_limit": LIMIT_SECONDS if has_timeout else WAIT_SECONDS, "memory": "256 MiB"}
-        executor = make_executor(join=join, progress=False, **limits, **program.options)
+        executor = make_executor(
+            join=join, progress=False, allow=["FileNotSent"], **limits, **program.options
+        )
         try:
             for how, steps in program.batches:
                 (_map if how == "map" else _submit)(executor, steps, seen)

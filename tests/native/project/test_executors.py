@@ -99,8 +99,8 @@ def test_a_path_argument_is_fixed_at_submit():
 
 def test_an_outside_folder_is_seen_only_once_it_is_named(project):
     with opened() as executor:
-        with pytest.warns(UserWarning, match="store', which lies outside"):
-            assert not executor.submit(os.path.exists, "../store/e.txt").result()
+        with pytest.raises(UserWarning, match="store', which lies outside"):
+            executor.submit(os.path.exists, "../store/e.txt").result()
         assert executor.submit(os.listdir, Path("../store")).result() == ["e.txt"]
         assert executor.submit(read, project.parent / "store/e.txt").result() == "e"
         executor.options(files=["../store"]).submit(write, "../store/f.txt", "f").result()

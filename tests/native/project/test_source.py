@@ -4,14 +4,12 @@ import errno
 import os
 import stat
 import subprocess
-import warnings
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.client.files.errors import FileNotSent
 from noria.client.files.inputs import hashing
 from noria.client.files.inputs.withheld import find_root
 from noria.jail.protocol.project import (
@@ -76,12 +74,8 @@ class Miner:
             os.path.relpath(os.fsdecode(path), self.root): one for path, one in found.facts
         }
 
-    def warnings(self, **report):
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always")
-            self.source.review(ProjectReport(**report))
-        assert {one.category for one in caught} <= {FileNotSent}
-        return [str(one.message) for one in caught]
+    def missed(self, **report):
+        return list(self.source.missed(ProjectReport(**report)))
 
 
 @pytest.fixture
@@ -174,7 +168,7 @@ def test_only_a_whole_name_lifts_a_rule_and_the_warning_gives_it(miner):
     before = miner.source.refresh()
     assert miner.look("")
     assert miner.read("a/.env") == miner.read("key.txt") == errno.EACCES
-    said = miner.warnings(refused=[miner.path("a/.env"), miner.path("key.txt"), miner.path("invented")])
+    said = miner.missed(refused=[miner.path("a/.env"), miner.path("key.txt"), miner.path("invented")])
     miner.write({".noriaignore": "\n".join(one.split("the line '")[1].split("'")[0] for one in said)})
     assert len(said) == 2
     assert (miner.read("a/.env"), miner.read("key.txt")) == (b"x", KEY.encode())
@@ -193,7 +187,7 @@ def test_a_refusal_gives_its_real_reason(miner):
     miner.write({".env": "", "id_rsa": "", "notes": KEY, "a/b/c": "", "a/.noriaignore": "b"})
     os.mkfifo(miner.root / "pipe")
     for name, reason in reasons.items():
-        [said] = miner.warnings(refused=[miner.path(name)])
+        [said] = miner.missed(refused=[miner.path(name)])
         assert f"because {reason}" in said
         assert name != "a/b/c" or said.endswith(f"'!/b' to '{miner.root}/a/.noriaignore'")
 
@@ -311,12 +305,12 @@ def test_the_user_alone_hears_of_what_exists_outside(miner):
     names = [f"{miner.root.parent}/{name}" for name in ("store", "missing", ".git")]
     assert list(map(miner.look, names)) == [None] * 3
     looked = [(miner.path(name), None) for name in (*names, "out", "in", str(miner.root.parent))]
-    assert miner.warnings(looked=[(miner.path(names[0]), b"sent")]) == []
-    outside, link = miner.warnings(looked=looked)
+    assert miner.missed(looked=[(miner.path(names[0]), b"sent")]) == []
+    outside, link = miner.missed(looked=looked)
     assert repr(names[0]) in outside
     assert "the link" in link
-    assert miner.warnings(looked=looked) == []
-    assert len(miner.warnings(listed=[os.fsencode(miner.root.parent), miner.path("")])) == 1
+    assert miner.missed(looked=looked) == [outside, link]
+    assert len(miner.missed(listed=[os.fsencode(miner.root.parent), miner.path("")])) == 1
 
 
 def test_a_named_outside_folder_is_a_root_under_the_same_rules(miner, monkeypatch):
@@ -359,6 +353,6 @@ def test_hostile_requests_get_an_answer_or_a_named_error(miner):
         decode_project_answer(answer)
         assert SECRET not in answer
         miner.source.refresh()
-        miner.warnings(looked=[(one, None) for one in reported], listed=reported, refused=reported)
+        miner.missed(looked=[(one, None) for one in reported], listed=reported, refused=reported)
 
     check()

@@ -102,7 +102,8 @@ def test_a_later_run_continues_from_the_checkpoint_unless_the_call_has_changed()
 
 
 @pytest.mark.long
-def test_the_result_warns_of_what_a_killed_attempt_has_missed(monkeypatch, capsys):
+@pytest.mark.parametrize(("error", "allowed"), [(SandboxWarning, FileNotSent), (FileNotSent, SandboxWarning)])
+def test_a_call_fails_for_what_a_killed_attempt_has_missed(monkeypatch, capsys, error, allowed):
     def start(variable, file):
         if not Path("state").exists():
             print("once")
@@ -113,12 +114,9 @@ def test_the_result_warns_of_what_a_killed_attempt_has_missed(monkeypatch, capsy
 
     monkeypatch.setenv("RATE", "1")
     Path("first.pt").write_text("weights")
-    with (
-        pytest.warns((SandboxWarning, FileNotSent), match="RATE|first") as caught,
-        local(retries=1, checkpoint="state", logs=True) as executor,
-    ):
+    with local(retries=1, checkpoint="state", logs=True, allow=[allowed]) as executor:
         future = executor.submit(start, "ETAR", "tp.tsrif")
-    assert (future.result(), future.log, len(caught)) == ("None False", "once\n", 2)
+    assert (type(future.exception()), future.log) == (error, "once\n")
     assert [line.split()[-1] for line in capsys.readouterr().err.splitlines()] == ["once", "follows]"]
 
 

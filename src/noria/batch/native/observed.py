@@ -23,10 +23,12 @@ class ObservedLines:
     """The history of a run's lines. They count as submitted together, and so ignore each other's outputs.
 
     A detached run `is_prepaid`. One that only `collects` takes its results as they were ordered, whatever
-    has changed since.
+    has changed since. Unless its calls `may_miss` a file, a line that has missed one runs again.
     """
 
-    def __init__(self, output_dir: Path, source: ProjectSource, *, is_prepaid: bool, collects: bool) -> None:
+    def __init__(
+        self, output_dir: Path, source: ProjectSource, *, is_prepaid: bool, collects: bool, may_miss: bool
+    ) -> None:
         self._output_dir = output_dir = Path(os.path.realpath(output_dir))
         self._is_prepaid = is_prepaid
         self._collects = collects
@@ -39,6 +41,8 @@ class ObservedLines:
 
         self._database = SharedDatabase(path, {1: PROJECT_TABLES}, synchronous="NORMAL", error=failure)
         self._history = ProjectHistory(self._database, source.disk, [output_dir])
+        if not may_miss:
+            self._history.missed = lambda report: next(source.missed(report), "")
         self._began = self._history.tick()
         self._outdated: dict[Line, Ending] = {}
 

@@ -33,6 +33,7 @@ from noria.client.dispatch.options import (
     ExecutorKind,
     options_of,
 )
+from noria.client.files.errors import FileNotSent
 from noria.client.files.hub.cache import is_model
 from noria.client.files.inputs.hidden import is_hidden_entry
 from noria.client.files.places import versions_in
@@ -198,7 +199,14 @@ def _run_lines(
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
         record = stack.enter_context(
             open_run(
-                place, command, folder, files_id, pins, command.conda.digest, is_prepaid=terms is not None
+                place,
+                command,
+                folder,
+                files_id,
+                pins,
+                command.conda.digest,
+                is_prepaid=terms is not None,
+                may_miss=FileNotSent.__name__ in Allowed.of(job.options.get("allow")),
             )
         )
         jobs = job.options.get("max_running")
@@ -302,6 +310,7 @@ def open_run(
     *,
     is_prepaid: bool,
     collects: bool = False,
+    may_miss: bool = False,
 ) -> Iterator[RunRecord]:
     """Lock a command's record, and give the calls the folders that they had in earlier runs."""
     mirrored = str(Path.cwd()) if command.mirror else ""
@@ -309,7 +318,9 @@ def open_run(
     terms = command.template, files_id, command.connect, mirrored, pins, conda
     with opened_record(place, *terms, has_view=has_view) as record, ExitStack() as stack:
         if has_view:
-            lines = ObservedLines(place, _source_of(command), is_prepaid=is_prepaid, collects=collects)
+            lines = ObservedLines(
+                place, _source_of(command), is_prepaid=is_prepaid, collects=collects, may_miss=may_miss
+            )
             record.project = stack.enter_context(closing(lines))
         if folder.places is not None:
             folder.give_folders(record.steady_folders(folder.places.folders()))

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from noria.batch.folder import UnitFolder
-from noria.batch.script import result_record, script_unit
+from noria.batch.script import result_record, reviewed, script_unit
 from noria.batch.units import STATUS_NAMES, UnitLimits, UnitNotOk, run_unit
 from noria.cli.run.display import TERMINAL, print_record, show_log, summary, writer
 from noria.primitives.errors import OperationError
@@ -28,7 +28,7 @@ def run_script(
     future = script_unit(path, function, folder, limits)
     with writer(output) as write:
         run_unit(path.name, lambda pool: pool.put(future), limits.seconds, TERMINAL)
-        answer = future.result()
+        answer = reviewed(future.result(), future.unit_files, folder)
         if answer.failure is None and not as_json and answer.result is not None:
             write(json.dumps(answer.result, ensure_ascii=False).encode(errors="backslashreplace") + b"\n")
     record = future.record

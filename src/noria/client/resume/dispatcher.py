@@ -216,10 +216,9 @@ class ResumedMap:
         if calls[0].result is None:
             return None
         neighbours = self._neighbours.get(calls[0].result, {})
+        review = partial(self._function.review, partial(self._units.files.source, first))
         take = partial(self._run.values.take, self._function.reader)
-        taken = [take(call, item, neighbours) for call, item in zip(calls, items, strict=True)]
-        if taken[0] is not None:
-            self._function.review(taken[0], partial(self._units.files.source, first))
+        taken = [take(call, item, neighbours, review) for call, item in zip(calls, items, strict=True)]
         found = [reused for reused in taken if reused is not None]
         if len(found) < len(calls):
             return None

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import glob
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import nullcontext
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -90,28 +91,33 @@ class ResumedFunction:
         call.began = self.run.tick()
         self.run.look_up(self.name, call)
         try:
-            reused = self.run.values.take(self.reader, call, values, {0: values})
+            review = partial(self.review, lambda: (files.inputs, files.renaming))
+            reused = self.run.values.take(self.reader, call, values, {0: values}, review)
         except FileExistsError as error:
             failed: DependantFuture[Any] = DependantFuture(kind)
             failed.abandon(error.with_traceback(None))
             return failed
         if reused is None:
             return None
-        self.review(reused, lambda: (files.inputs, files.renaming))
         if files.prints is not None:
             files.prints.output.write(reused.printed, files.renaming)
         return ReusedFuture(reused, self.reader.tier, self.name)
 
-    def review(self, reused: ReusedResult, files: Callable[[], tuple[FolderSource | None, Renaming]]) -> None:
-        """Warn if a reused call has missed a file that this machine has. Its own files have come later."""
-        own = set(map(glob.escape, reused.paths))
-        patterns = [one for one in reused.report.inputs([]) if unaliased(one) not in own]
+    def review(
+        self,
+        files: Callable[[], tuple[FolderSource | None, Renaming]],
+        written: Collection[str],
+        stored: FileReport,
+    ) -> None:
+        """Judge a stored call's lookups like a new one's. The files that it has `written` have come later."""
+        own = set(map(glob.escape, written))
+        patterns = [one for one in stored.inputs([]) if unaliased(one) not in own]
         if patterns:
             review = self.run.lookups.review_of(self.name, self._digest, *files())
             report = FileReport(
-                patterns, rooted=[one for one in reused.report.rooted if one not in own], is_observed=True
+                patterns, rooted=[one for one in stored.rooted if one not in own], is_observed=True
             )
-            for category, text in review(reused.paths, report).items():
+            for category, text in review(written, report).items():
                 warn(text, category, may_raise=False)
 
 

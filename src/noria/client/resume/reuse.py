@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -40,6 +40,8 @@ REORDERED: Final = "another order of a set"
 
 Neighbours: TypeAlias = Mapping[int, Sequence[object]]
 """The arguments of those calls of a stored unit that this run knows, by their positions in it."""
+StoredReview: TypeAlias = Callable[[Collection[str], FileReport], None]
+"""Gets the names of a stored unit's files and its report, and raises `FileNotSent` if it would fail now."""
 
 
 class ReusedResult(NamedTuple):
@@ -109,7 +111,12 @@ class StoredValues:
         self._rejections: dict[int, _ReuseRejection] = {}
 
     def take(
-        self, reader: StoredResultDecoder, call: KeyedCall, values: Sequence[object], neighbours: Neighbours
+        self,
+        reader: StoredResultDecoder,
+        call: KeyedCall,
+        values: Sequence[object],
+        neighbours: Neighbours,
+        review: StoredReview,
     ) -> ReusedResult | None:
         """Return the stored result of a call with these arguments, or None if it must run.
 
@@ -125,7 +132,7 @@ class StoredValues:
         with self._lock:
             unit = self._rejections.get(row.result) or self._pop(row.result)
             with call.renaming.restoring():
-                unit = unit or self._decode(reader, row.result, neighbours, is_kept=is_kept)
+                unit = unit or self._decode(reader, row.result, neighbours, review, is_kept=is_kept)
             if isinstance(unit, _ReuseRejection):
                 self._rejections[row.result] = unit
                 return self._refuse(unit.reason)
@@ -216,7 +223,13 @@ class StoredValues:
         return None
 
     def _decode(
-        self, reader: StoredResultDecoder, number: int, neighbours: Neighbours, *, is_kept: bool
+        self,
+        reader: StoredResultDecoder,
+        number: int,
+        neighbours: Neighbours,
+        review: StoredReview,
+        *,
+        is_kept: bool,
     ) -> _DecodedUnit | _ReuseRejection:
         finished = self._tables.finished(number)
         if finished is None or (symbols := self._tables.symbols(finished.legend)) is None:
@@ -228,6 +241,9 @@ class StoredValues:
         is_whole = len(neighbours) == len(finished.calls)
         try:
             decoded = reader.decode(symbols, result, arguments, is_kept=is_kept, is_whole=is_whole)
+            has_view = self.project is not None and self.project.has_observed(result)
+            report = UNOBSERVED if has_view else reader.tier.file_report(result)
+            review(finished.files, report)
         except MalformedResult:
             return _ReuseRejection(UNKNOWN_CODE)
         except ChunkUnavailable:
@@ -244,9 +260,7 @@ class StoredValues:
             dict(enumerate(values)),
             decoded.log,
             decoded.files,
-            UNOBSERVED
-            if self.project and self.project.has_observed(result)
-            else reader.tier.file_report(result),
+            report,
             decoded.prints,
         )
 

@@ -123,7 +123,7 @@ def decode_result(
         raise MalformedResult(
             "malformed result: the header is wrong; did the function write to descriptor 1?"
         )
-    budget = Budget(receive=receive, tables=tables, on_miss=unsent.listener(), allowed=allowed)
+    budget = Budget(receive=receive, tables=tables, on_miss=unsent.listener(allowed), allowed=allowed)
     try:
         if kind != b"X":
             _warn_of_error_texts(body)

@@ -24,7 +24,8 @@ from noria.functions.capture.source import cell_name
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, python_notes, version_notes
 from noria.functions.results.gaps import NATIVE, is_here
 from noria.functions.results.notices import MISSED, SandboxWarning
-from noria.primitives.voice import Once, warn
+from noria.primitives.differences import Allowed
+from noria.primitives.voice import Once
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
 
 CHANGED: Final = f"{MISSED}changed:"
@@ -91,8 +92,8 @@ class UnsentState:
     whole_packages: Collection[str] = ()
     """The packages of ``packages=`` and their requirements, except the user's own."""
 
-    def listener(self) -> Callable[[str], None]:
-        """Return a function that warns of the misses in one unit's notices, if the script has them."""
+    def listener(self, allowed: Allowed) -> Callable[[str], None]:
+        """Return a function that fails a unit for the misses in its notices, if the script has them."""
         heard = Once(NOTICES_MAX)
 
         def hear(notice: str) -> None:
@@ -100,7 +101,7 @@ class UnsentState:
                 self.on_change(notice.removeprefix(CHANGED))
             elif heard.claim(notice):
                 for text in self._texts(notice):
-                    warn(text, SandboxWarning)
+                    allowed.check(SandboxWarning, text)
 
         return hear
 

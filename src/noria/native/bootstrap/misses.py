@@ -9,7 +9,7 @@ import json
 import os
 import posix
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from itertools import islice
@@ -35,6 +35,7 @@ STATEMENT: Final = "statement"
 """A statement that changes a library could not be repeated."""
 MODULE: Final = "module"
 VARIABLE: Final = "variable"
+"""The call read this absent variable. The name is empty if it has listed or copied them all."""
 PROCESS_ID: Final = "process id"
 """The call read this id, which another worker may have too. The reason is the number of its own worker."""
 RESET: Final = "reset"
@@ -139,6 +140,19 @@ def note(kind: str, name: str, reason: str = "") -> None:
                 _report({(kind, name[:TEXT_MAX], reason[:TEXT_MAX])})
 
 
+def repeater() -> Callable[[], None]:
+    """Return a function that notes for a later call the variables and files that this one has missed."""
+    variables = [name for kind, name in _noted if kind == VARIABLE]
+    files = {one: None for one in lookup_guest.notes if one[0] == lookup_guest.SOUGHT}
+
+    def repeat() -> None:
+        lookup_guest.notes.update(files)
+        for name in variables:
+            note(VARIABLE, name)
+
+    return repeat
+
+
 @contextmanager
 def reported() -> Iterator[None]:
     """End a call's log with its misses. Replicas compare their outputs, and a warm jail misses less."""
@@ -228,6 +242,7 @@ def watch_environment() -> None:
     """From now on, note the environment variables that the user's code does not find."""
     kind: Any = type(os.environ)
     look_up = kind.__getitem__
+    list_names = kind.__iter__
 
     def watched(environment: object, name: Any) -> Any:
         try:
@@ -237,4 +252,10 @@ def watch_environment() -> None:
                 note(VARIABLE, os.fsdecode(name))
             raise
 
+    def listed(environment: object) -> Any:
+        if is_users(sys._getframe(1)):
+            note(VARIABLE, "")
+        return list_names(environment)
+
     kind.__getitem__ = watched
+    kind.__iter__ = listed

@@ -78,6 +78,8 @@ class Runner:
         self._saved: dict[int, list[bytes]] = {}
         self._own_settings: set[str] = set()
         """The settings that the initializer has changed."""
+        self._repeat_misses: Callable[[], None] = lambda: None
+        """Notes again what the initializer has missed, because each later call computes with that too."""
         self._units = 0
         self._loads = LoadHistory()
         self._changes = ScriptChanges()
@@ -255,6 +257,9 @@ class Runner:
         if sections[INITIALIZER] and not self._layers.is_initialised:
             initializer, given = self._value(sections, facts, INITIALIZER)
             self._initialise(initializer, given, wanted, facts)
+            self._repeat_misses = misses.repeater()
+        elif sections[INITIALIZER]:
+            self._repeat_misses()
         modes = wanted.get(settings.TORCH_MODES, {})
         return self._value(sections, facts, FUNCTION), self._value(sections, facts, ARGUMENTS), modes
 

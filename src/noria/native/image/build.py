@@ -155,7 +155,7 @@ class ImageBuilder:
     ) -> None:
         self.origins = origins
         self.setup = setup
-        self.notices = ImageWarnings(dict(setup.env))
+        self.notices = ImageWarnings(dict(setup.env), setup.allowed)
         self.initializer: Parcel | None = None
         if setup.initializer is not None:
             self.initializer = Parcel((setup.initializer, setup.initargs), "the initializer", origins)
@@ -375,7 +375,7 @@ class ImageBuilder:
             carried,
         )
         self._warn_of_libraries(image)
-        self.notices.warn_of_plan(plan, reach, statements)
+        self.notices.warn_of_plan(plan, reach)
         return image
 
     def _warn_of_libraries(self, image: ModuleImage) -> None:

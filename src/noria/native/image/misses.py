@@ -67,7 +67,7 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 f"a call could not repeat how {name} changes a library ({reason}): use initializer="
             )
         elif kind == misses.MODULE and not has_raised and _is_own_module(name, builder):
-            builder.notices.warn(
+            builder.notices.refuse(
                 f"a call could not import {name}, because code computes its name: {_naming(name)}"
             )
         elif kind == WRITE:
@@ -94,13 +94,15 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 "if later calls need the file, write it below Path.home(), or do not cache the function"
             )
         elif kind == misses.VARIABLE:
-            builder.notices.warn_of_variable(name)
+            builder.notices.check_variable(name, has_raised=has_raised)
         elif kind == misses.PROCESS_ID:
             builder.notices.warn_of_process_id(name, reason)
 
 
-def check_lookups(patterns: Sequence[str], left: Sequence[str], builder: ImageBuilder) -> None:
-    """Warn if a call has looked in a package's folder for one of the files that were `left` out."""
+def check_lookups(
+    patterns: Sequence[str], left: Sequence[str], builder: ImageBuilder, *, has_raised: bool
+) -> None:
+    """Fail a call that has looked in a package's folder for one of the files that were `left` out."""
     for pattern in patterns if left else ():
         if pattern.startswith(moved("/")):
             wanted = pattern.removeprefix(moved(""))
@@ -111,7 +113,7 @@ def check_lookups(patterns: Sequence[str], left: Sequence[str], builder: ImageBu
                     f"packages= sends {BYTES_MAX >> 20} MiB of a package's data, and a Path argument more"
                 )
                 message = f"a call looks for {file!r}, which stays on this machine: {remedy}"
-                builder.notices.warn(message, FileNotSent)
+                builder.notices.refuse(message, FileNotSent, has_raised=has_raised)
 
 
 def _matches(file: str, pattern: str) -> bool:

@@ -17,7 +17,7 @@ from noria.native.bootstrap import torch_modes
 from noria.native.dependencies import imports
 from noria.native.image.origins import namespace
 from noria.native.image.plan import ImageContents, ImagePlan
-from noria.native.image.statements import RepeatedStatement
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.voice import Once, warn
 
 WARNINGS_MAX: Final = 4096
@@ -33,7 +33,10 @@ class ImageWarnings:
     `given` are the names of the environment variables that the calls do get.
     """
 
-    def __init__(self, given: Collection[str] = ()) -> None:
+    def __init__(self, given: Collection[str] = (), allowed: Allowed = NOTHING_ALLOWED) -> None:
+        self._allowed = allowed
+        self._named_variables: set[str] = set()
+        """The variables of this process that the strings in the calls' code name."""
         self._given = given
         self.dropped = DroppedGlobals()
         self._warned = Once(WARNINGS_MAX)
@@ -46,6 +49,15 @@ class ImageWarnings:
             warn(message, category)
             # Only now, so that a filter that raises refuses every such call.
             self._warned.claim(message)
+
+    def refuse(
+        self, message: str, category: type[Warning] = SandboxWarning, *, has_raised: bool = False
+    ) -> None:
+        """Fail a call for a difference that is not allowed. One that `has_raised` keeps its own error."""
+        if has_raised and category.__name__ not in self._allowed:
+            self.warn(message, category)
+        else:
+            self._allowed.check(category, message)
 
     def warn_of_process_id(self, process: str, worker: str) -> None:
         """Note that a call has read its process id, and warn if a call of another worker got the same."""
@@ -65,20 +77,19 @@ class ImageWarnings:
         if count.isdecimal() and int(count) < len({(one.name, one.value) for one in plugins}):
             self.warn(missing_plugins(plugins))
 
-    def warn_of_variable(self, name: str) -> None:
-        """Warn if this process has an environment variable that a call lacks."""
-        if (
-            name.isprintable()
-            and name in os.environ
-            and not WORKERS_OWN.fullmatch(name)
-            and name not in self._given
-        ):
-            self.warn(f"a call reads ${name}, which it lacks: pass it with env=, or as an argument")
+    def check_variable(self, name: str, *, has_raised: bool) -> None:
+        """Fail a call that has read a variable which only this process has.
 
-    def warn_of_plan(
-        self, plan: ImagePlan, reach: ImageContents, statements: list[RepeatedStatement]
-    ) -> None:
-        """Warn of the modules that calls import again, and of the caches and variables that they lack.
+        An empty name says that the call has copied its environment, and reading a copy leaves no trace.
+        """
+        for one in [name] if name else sorted(self._named_variables):
+            is_own = WORKERS_OWN.fullmatch(one) or one in self._given
+            if one.isprintable() and one in os.environ and not is_own:
+                message = f"a call reads ${one}, which it lacks: pass it with env=, or as an argument"
+                self.refuse(message, has_raised=has_raised)
+
+    def warn_of_plan(self, plan: ImagePlan, reach: ImageContents) -> None:
+        """Warn of the modules that calls import again, and of the caches that they lack.
 
         Raises
         ------
@@ -112,12 +123,8 @@ class ImageWarnings:
                 f"a call uses `{min(training)}`, but is submitted under torch.no_grad() or inference_mode(), "
                 f"which also apply in the call: if it should compute gradients, {torch_modes.REMEDY}"
             )
-        if not reach.names.isdisjoint(("environ", "getenv")):
-            for text in sorted(reach.texts):
-                # A repeated statement may give the variable the value that it has here.
-                pair = {text, os.environ.get(text)} if text.isprintable() else {text}
-                if not any(pair <= one.uses.texts for one in statements):
-                    self.warn_of_variable(text)
+        if "environ" in reach.names:
+            self._named_variables.update(filter(reach.texts.__contains__, os.environ))
 
     def _warn_of_macos(self, plan: ImagePlan, reach: ImageContents) -> None:
         """Refuse a call that cannot start without a Mac's module. An import in its code may never run."""

@@ -29,6 +29,8 @@ from noria.work.units.ids import blob_id
 
 ABSENT: Final = b""
 WITHHELD: Final = b"withheld"
+REFUSED: Final = b"refused"
+"""The shape of a withheld name that the call has tried to use."""
 UNKNOWN: Final = b"unknown"
 """The shape of a file that has changed since the call saw it. Nothing on the disk has this shape."""
 HASHED_MAX: Final = 1 << 16
@@ -88,11 +90,20 @@ class PresentFiles:
             elif self.is_served(name):
                 seen[name] = self._as_present(name, found, indexes.get(path, ()))
         refused = (self.name(path) for path in report.refused if is_normal(os.fsdecode(path)))
-        return seen | {name: SeenPath(WITHHELD if self._is_withheld(name) else UNKNOWN) for name in refused}
+        return seen | {name: SeenPath(REFUSED if self._is_withheld(name) else UNKNOWN) for name in refused}
+
+    def misses(self, seen: Mapping[bytes, SeenPath], listed: Iterable[bytes]) -> ProjectReport:
+        """Return the part of a call's report that shows what it has missed."""
+        shapes = {os.fsencode(self._path(name)): one.shape for name, one in seen.items()}
+        return ProjectReport(
+            looked=[(path, None) for path, shape in shapes.items() if shape == ABSENT],
+            listed=[os.fsencode(self._path(name)) for name in listed],
+            refused=[path for path, shape in shapes.items() if shape == REFUSED],
+        )
 
     def matches(self, name: bytes, seen: SeenPath) -> bool:
         """Return whether a call would see the same again."""
-        if seen.shape == WITHHELD:
+        if seen.shape in (WITHHELD, REFUSED):
             return self._is_withheld(name)
         fact = self._fact(name)
         return _shape_of(fact) == seen.shape and self._hashed(name, fact, seen.chunks) == seen.chunks

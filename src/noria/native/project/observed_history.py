@@ -26,6 +26,7 @@ import msgspec
 from noria.client.files.delivery.transaction import finish_interrupted
 from noria.client.resume.stored import pack, unpack
 from noria.client.resume.tables import Change
+from noria.jail.protocol.project import ProjectReport
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.project.disk import ProjectDisk
 from noria.native.project.observations import ABSENT, PresentFiles, SeenPath
@@ -146,6 +147,8 @@ class ProjectHistory:
         self.sent_entries = lru_cache(4)(lambda folder: self.files.sent_entries(folder, self.base))
         self.unserved_id: Callable[[Folder], bytes] = lru_cache(4)(self._unserved_id)
         self.told = Once()
+        self.missed: Callable[[ProjectReport], str] = lambda _: ""
+        """Describes the missed file for which a call would fail now."""
         self.importers: set[bytes] = set()
         """The runners that have imported a module through the view, whose variables they keep."""
         self._database = database
@@ -186,6 +189,8 @@ class ProjectHistory:
         with self.lock:
             found = self.observation(result if isinstance(result, bytes) else result_name(result))
             if found is None or not self._holds(found, began):
+                return None
+            if self.missed(self.files.misses(found.seen, found.listings)):
                 return None
             self._reuses.append((found.seed, self.run, began, began, False))
             paths = filter(Path.is_file, (Path(self.files.real(name)) for name in found.edits))

@@ -28,7 +28,7 @@ from noria.client.files.delivery.transaction import (
     forget_applied,
     was_applied,
 )
-from noria.client.files.errors import ChangesHeldBack, FileNotWritten
+from noria.client.files.errors import ChangesHeldBack, FileNotSent, FileNotWritten
 from noria.client.files.inputs.withheld import IGNORE_FILE
 from noria.client.files.output import Streamed
 from noria.client.files.outside import script_name
@@ -107,6 +107,17 @@ class ProjectReturn:
         # All jobs of a workflow share one function, and a clash of two says nothing about the others.
         return ProjectTurn(self, object() if self.is_workflow else function, files)
 
+    def missed(self, report: ProjectReport) -> str:
+        """Describe the first file that a call has missed, unless the user allows that."""
+        if FileNotSent.__name__ in self.files.allowed:
+            return ""
+        return next(self.source.missed(report, self._is_result), "")
+
+    def _is_result(self, path: str) -> bool:
+        output, places = self.files.output, self.files.places
+        is_output = output is not None and Path(path).is_relative_to(output.path)
+        return is_output or (places is not None and places.covers(os.path.relpath(path, self.base)))
+
     def close(self) -> None:
         """Drop old backups, and the descriptors that no lock of the script needs any more."""
         close_parked()
@@ -156,6 +167,7 @@ class ProjectTurn(CallTurn):
         self._outdated: set[str] = set()
         self._edits: set[str] = set()
         self._key = ""
+        self._missed = ""
 
     @property
     def has_changes(self) -> bool:
@@ -168,7 +180,10 @@ class ProjectTurn(CallTurn):
         self.report, self._files, self._plan, self._error = ProjectReport(), {}, None, None
         try:
             self.report = report = report_in(result.files)
-            self.project.source.review(report)
+            self._missed = self.project.missed(report)
+            if self._missed and has_failed:
+                warn(self._missed, FileNotSent, may_raise=False)
+            has_failed |= bool(self._missed)
             self._files = _streams(result.files)
             check_changes(report.changes, self._files)
             if self.observer is not None:
@@ -187,6 +202,11 @@ class ProjectTurn(CallTurn):
         except Exception as error:
             self.report = ProjectReport() if isinstance(error, MalformedResult) else self.report
             self._error = error.with_traceback(None)
+
+    def check_lookups(self) -> None:
+        """Raise `FileNotSent` if the examined attempt has missed a file."""
+        if self._missed:
+            self.project.files.allowed.check(FileNotSent, self._missed)
 
     def clashes(self, returned: Iterable[str]) -> bool:
         """Return whether the examined attempt must run again. Any that `returned` names is outdated."""

@@ -6,13 +6,12 @@ import errno
 import os
 import threading
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from noria.client.files.errors import FileNotSent
 from noria.client.files.inputs.ignored import IgnoredPaths
 from noria.client.files.inputs.returned_links import returned_link_to
 from noria.client.files.inputs.selection import is_machine_state, secret_in
@@ -46,7 +45,7 @@ from noria.native.project.disk import EAGAIN, ESTALE, WAY, ProjectDisk, is_norma
 from noria.native.project.rules import TOOL_STATE, Standing
 from noria.primitives.formatting import count_of
 from noria.primitives.system.descriptors import borrowed_file
-from noria.primitives.voice import LOGGER, Once, tell, warn
+from noria.primitives.voice import LOGGER, tell
 
 AnyName: TypeAlias = str | bytes | os.PathLike[str]
 
@@ -55,7 +54,7 @@ FACT_BYTES: Final = 100
 FACTS_BYTES_MAX: Final = ANSWER_BYTES_MAX - 4 * PATH_BYTES_MAX
 COUNTED_MAX: Final = 1 << 18
 NOTICES_MAX: Final = 20
-REVIEWED_MAX: Final = 100_000
+HARMLESS_MAX: Final = 100_000
 IGNORED_SECONDS: Final = 10.0
 """How long git's answers are used. To ask it anew takes as long as reading a hundred small files."""
 WITHHELD: Final = "a call was refused {!r}, because {} {}"
@@ -89,8 +88,7 @@ class ProjectSource:
         self.lock = threading.RLock()
         self._changes = ChangeLog(self.disk)
         self._readings: dict[str, _Reading] = {}
-        self._told = Once(NOTICES_MAX)
-        self._reviewed = Once(REVIEWED_MAX)
+        self._harmless: set[tuple[int, bytes | None]] = set()
         self._asking_git = threading.Lock()
         self._ignored: IgnoredPaths | None = None
         self._ignored_until = 0.0
@@ -244,21 +242,29 @@ class ProjectSource:
                 if len(reading.files) < COUNTED_MAX:
                     reading.files.add(hash(path))
 
-    def review(self, report: ProjectReport) -> None:
-        """Warn of what a call has missed, although it exists. No answer or its delay tells a miner that."""
+    def missed(
+        self, report: ProjectReport, is_result: Callable[[str], bool] = lambda _: False
+    ) -> Iterator[str]:
+        """Describe what a call has missed, although it exists here and is no result of the calls."""
         for path in filter(is_normal, map(os.fsdecode, report.refused[:NOTICES_MAX])):
             if (root := self.disk.root_of(path)) and os.path.lexists(self.disk.real(path)):
                 steps = [*map(str, reversed(Path(path).parents)), path]
                 top = next((one for one in steps if self.disk.standing(one) == "withheld"), path)
-                self._warn(WITHHELD.format(path, "it" if top == path else repr(top), self._reason(top, root)))
+                yield WITHHELD.format(path, "it" if top == path else repr(top), self._reason(top, root))
         for path in map(os.fsdecode, report.listed):
             if self.disk.root_of(path) is None and self.disk.fact(path) is WAY:
-                self._warn(OUTSIDE.format(f"{path.rstrip('/')}/*"))
+                yield OUTSIDE.format(f"{path.rstrip('/')}/*")
         # An outside path that the call has found was sent with it.
         found = {path for path, version in report.looked if version is not None}
         for encoded, version in report.looked:
-            if self._reviewed.claim((hash(encoded), version)) and is_normal(path := os.fsdecode(encoded)):
-                self._review_name(path, found)
+            if (topic := (hash(encoded), version)) in self._harmless or not is_normal(
+                path := os.fsdecode(encoded)
+            ):
+                continue
+            if problem := self._problem_of(path, found):
+                yield from () if is_result(path) else (problem,)
+            elif self.disk.root_of(path) is not None and len(self._harmless) < HARMLESS_MAX:
+                self._harmless.add(topic)
 
     def _reason(self, path: str, root: str) -> str:
         """Say why a name is refused although its folder is served, and what the user can do."""
@@ -282,7 +288,7 @@ class ProjectSource:
             return f"cannot be read ({error.strerror}): repair it"
         return LIFT.format(reason, f"!{real[len(folder) :]}", f"{folder}/{IGNORE_FILE}")
 
-    def _review_name(self, path: str, found: set[bytes]) -> None:
+    def _problem_of(self, path: str, found: set[bytes]) -> str:
         if self.disk.root_of(path) is None:
             is_state = TOOL_STATE.fullmatch(path.rpartition("/")[2]) or is_machine_state(path)
             if (
@@ -291,16 +297,13 @@ class ProjectSource:
                 and not is_state
                 and self.disk.fact(path) is None
             ):
-                self._warn(OUTSIDE.format(path))
+                return OUTSIDE.format(path)
         elif os.path.islink(real := self.disk.real(path)) and path not in self.disk.roots:  # noqa: PTH114
             target = os.path.normpath(Path(path).parent / Path(real).readlink())
             is_missed = self.disk.root_of(target) is None and os.fsencode(target) not in found
             if is_missed and os.path.exists(real):  # noqa: PTH110 - it never raises
-                self._warn(LEAVES.format(path))
-
-    def _warn(self, message: str) -> None:
-        if self._told.claim(message):
-            warn(message, FileNotSent, may_raise=False)
+                return LEAVES.format(path)
+        return ""
 
     def tell_of_readings(self) -> None:
         """Print a line such as ``ws1 has read 14 files, 2 GB``, if anything was read."""

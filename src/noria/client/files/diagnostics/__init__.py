@@ -3,7 +3,7 @@
 Code such as ``if path.exists()`` raises no error for a file that was not sent, and silently computes
 something else. Each call therefore reports what it looks for. A miner may have written that report.
 
-- `missing.py` looks on this machine for what a call did not find, and `lookups.py` warns.
+- `missing.py` looks on this machine for what a call did not find, and `lookups.py` judges it.
 - `lookups.alias_problem` finds code that depends on the folders that an alias hides.
 - `references.py` finds the files to which a sent file refers. It runs `hdf5_reader.py` for HDF5.
 - `working_names.py` finds absolute names that are valid only in a call.

@@ -1,4 +1,4 @@
-"""Warn if a function's use of files would silently give another result in a call.
+"""Fail a call that has missed a file of this machine, and warn of other uses of files that may differ.
 
 `exists` and `glob` miss a file that stays on this machine or that another call wrote, times differ, ``tmp``
 is scratch space, and a path may lack its upper folders.
@@ -31,10 +31,12 @@ from noria.client.files.outside import UNREACHED
 from noria.client.files.places import WrittenPlaces, paths_of, versions_in
 from noria.client.files.renaming import CURRENT, JAIL_FOLDER, RELATIVE, RENAMED, Renaming
 from noria.client.files.report import FileReport
+from noria.client.files.spellings import real_path
 from noria.client.files.unit_files import Review
 from noria.client.survey import ReachableCode, is_own, survey
 from noria.functions.results.doubts import DoubtWatch
 from noria.functions.results.notices import SandboxWarning
+from noria.primitives.differences import Allowed
 from noria.primitives.voice import Once, tell, warn
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
@@ -89,11 +91,18 @@ _OUTPUTS: Final[dict[Path, None]] = {}
 
 
 class Lookups:
-    """Warns if one of an executor's calls looks for a file that it does not get, once for each function."""
+    """Judges what an executor's calls look for. Each warning comes once for each function."""
 
     def __init__(
-        self, output: Path | None, current: CurrentFolder, places: WrittenPlaces | None, *, is_native: bool
+        self,
+        output: Path | None,
+        current: CurrentFolder,
+        places: WrittenPlaces | None,
+        allowed: Allowed,
+        *,
+        is_native: bool,
     ) -> None:
+        self._allowed = allowed
         self._output = output
         self._current = current
         self._places = places
@@ -170,24 +179,40 @@ class Lookups:
         own: Collection[str],
         report: FileReport,
     ) -> dict[type[Warning], str]:
-        """Note a call's `own` files, and return the warnings that its report deserves."""
-        problems: dict[type[Warning], str] = {}
+        """Note a call's `own` files, and return the warnings that its report deserves.
+
+        Raises
+        ------
+        FileNotSent
+            If the call has missed a file of this machine, and that is not allowed.
+        """
+        unsent = doubt = ""
+        is_allowed = FileNotSent.__name__ in self._allowed
+        is_settled = is_allowed and (kind, FileNotSent) in self._warned
         with self._lock:
-            if (report.sought or report.probed) and (kind, FileNotSent) not in self._warned:
+            if (report.sought or report.probed) and not is_settled:
                 search = MissingFileSearch(source, may_list=self._listed[kind] < LISTED_MAX)
-                problems[FileNotSent] = self._missed(search, source, renaming, own, report)
+                patterns = self._patterns(search, source, own, report)
+                unsent = self._unsent(search, patterns, renaming)
+                if not unsent and (kind, FileNotSent) not in self._warned:
+                    doubt = self._among_results(search, patterns, own)
                 self._listed[kind] += search.entries_read
             self._written.update(dict.fromkeys(own))
             for oldest in list(islice(self._written, max(0, len(self._written) - WRITTEN_MAX))):
                 del self._written[oldest]
-        if problems.get(FileNotSent):
+        if unsent or doubt:
             self._current.on_miss()
+        # A command's patterns are only a guess from its words.
+        if (unsent and report.is_observed) or (is_allowed and (unsent or doubt)):
+            self._allowed.check(FileNotSent, f"{name} {unsent}")
+            self._warned.claim((kind, FileNotSent))
+        problems: dict[type[Warning], str] = {FileNotSent: unsent or doubt}
         # A jail reports its scratch space itself. The folders of `tempfile` begin with ``tmp``.
         unread = () if self._is_native else report.fresh.difference(report.read)
         if left := [path for path in unread if re.match(r"tmp/(?!tmp\w{8})", path)]:
             problems[FileNotWritten] = IN_SCRATCH.format(f"/{min(left)[:200]}")
         if source is not None and self._places is None:
-            self._tell_of_removal(kind, source.folder, report, has_missed=bool(problems.get(FileNotSent)))
+            self._tell_of_removal(kind, source.folder, report, has_missed=bool(unsent or doubt))
         return self._news(name, kind, problems)
 
     def _tell_of_removal(self, kind: Hashable, sent: Folder, report: FileReport, *, has_missed: bool) -> None:
@@ -196,14 +221,10 @@ class Lookups:
             if (path in paths_of(sent) or path in versions_in(sent)) and self._warned.claim((kind, REMOVED)):
                 tell(f"{path!r} stays on this machine: {reason}")
 
-    def _missed(
-        self,
-        search: MissingFileSearch,
-        source: FolderSource | None,
-        renaming: Renaming,
-        own: Collection[str],
-        report: FileReport,
-    ) -> str:
+    def _patterns(
+        self, search: MissingFileSearch, source: FolderSource | None, own: Collection[str], report: FileReport
+    ) -> list[str]:
+        """Return what a call has looked for, as the script would name it."""
         patterns = [f"/{one}" if one.startswith(f"{RENAMED}/") else one for one in report.inputs(list(own))]
         # Hugging Face's library works without its hidden marks for the files that a model does not have.
         patterns = [one for one in patterns if not ABSENCE_MARK.search(one)]
@@ -222,8 +243,24 @@ class Lookups:
         if not report.is_observed:
             # A command's patterns come from its words, and not from its jail.
             patterns = [self._relative(one) if source and source.folder.entries else one for one in patterns]
-        if missing := search.beside(patterns, renaming):
+        return patterns
+
+    def _unsent(self, search: MissingFileSearch, patterns: list[str], renaming: Renaming) -> str:
+        """Describe a missed file of this machine that is not among the executor's results."""
+        found = (path for path in search.beside(patterns, renaming) if not self._is_result(path))
+        if missing := next(found, ""):
             return STAYS.format(missing)
+        found = (path for path in search.unsent(patterns, list(_OUTPUTS)) if not self._is_result(path))
+        missing = next(found, "")
+        return missing and self._not_found(search, missing)
+
+    def _is_result(self, path: str) -> bool:
+        if self._output is not None and real_path(self._current.path / path).is_relative_to(self._output):
+            return True
+        return self._places is not None and self._places.covers(self._relative(path))
+
+    def _among_results(self, search: MissingFileSearch, patterns: list[str], own: Collection[str]) -> str:
+        """Describe a missed result. That fails no call: many test for their own result before writing it."""
         if missing := search.among(patterns, self._written, own):
             return WRITTEN.format(missing)
         outputs = list(_OUTPUTS)
@@ -231,7 +268,7 @@ class Lookups:
             is_near = folder == self._output or _is_below_current(folder)
             if is_near and (missing := search.saved(patterns, folder, own)):
                 return WRITTEN.format(missing)
-        missing = search.here(patterns, outputs)
+        missing = search.here(patterns, outputs) if self._places or self._output else ""
         return missing and self._not_found(search, missing)
 
     def _not_found(self, search: MissingFileSearch, path: str) -> str:

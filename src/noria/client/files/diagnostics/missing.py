@@ -59,11 +59,11 @@ class MissingFileSearch:
 
     def here(self, patterns: Iterable[str], skipped: Collection[Path] = ()) -> str:
         """Return a missing file or folder of this machine. No wildcard matches the `skipped` folders."""
-        return next(self._unsent(patterns, skipped), "")
+        return next(self.unsent(patterns, skipped), "")
 
     def matches(self, pattern: str) -> Iterator[str]:
         """Yield all that `here` could return for a pattern."""
-        return self._unsent([pattern], ())
+        return self.unsent([pattern], ())
 
     @property
     def entries_read(self) -> int:
@@ -75,18 +75,17 @@ class MissingFileSearch:
         """Whether the search may have overlooked a file, because it has read its allowance of names."""
         return self._entries_left <= 0
 
-    def beside(self, patterns: Iterable[str], renaming: Renaming) -> str:
-        """Act like `here` for the patterns that begin with an alias, such as those of a path's neighbours."""
+    def beside(self, patterns: Iterable[str], renaming: Renaming) -> Iterator[str]:
+        """Act like `unsent` for the patterns that begin with an alias, such as a path's neighbours."""
         for pattern in dict.fromkeys(map(posixpath.normpath, patterns)):
             if (original := renaming.original(pattern)) == pattern:
                 continue
-            for path in self._unsent([original], ()):
+            for path in self.unsent([original], ()):
                 # Both patterns end alike, so their common end leads from the one to the other.
                 end = len(os.path.commonprefix([pattern[::-1], original[::-1]]))  # noqa: RUF071
                 name = pattern[: len(pattern) - end] + path[len(original) - end :]
                 if name.lstrip("/") not in self._sent:
-                    return path
-        return ""
+                    yield path
 
     def is_sent(self, path: str) -> bool:
         """Return whether the call gets a file or folder under this relative name."""
@@ -121,7 +120,8 @@ class MissingFileSearch:
                 return found
         return ""
 
-    def _unsent(self, patterns: Iterable[str], skipped: Collection[Path]) -> Iterator[str]:
+    def unsent(self, patterns: Iterable[str], skipped: Collection[Path]) -> Iterator[str]:
+        """Yield all that `here` could return."""
         for pattern in _usable(patterns):
             whole = expanded(pattern)
             root = "/" if whole.startswith("/") else ""

@@ -178,13 +178,28 @@ def _may_miss_variable(summary: CaptureSummary, behaviours: set[CodeBehaviour], 
     return any(id(reader) in graph.numbers for reader in READERS) and ENVIRONMENT.isdisjoint(summary.names)
 
 
+def _own_variables(walks: list[FunctionCapture]) -> frozenset[str]:
+    """Return the variables that count. Their watcher cannot tell a sent library from the user's code."""
+    readers = [
+        (one.is_users, one.uses.reads)
+        for walk in walks
+        for one in walk.sources
+        if one.uses.reads.variables or CodeBehaviour.ANY_VARIABLE in one.uses.reads.behaviours
+    ]
+    own = [reads for is_users, reads in readers if is_users]
+    if len(own) == len(readers) or any(CodeBehaviour.ANY_VARIABLE in one.behaviours for one in own):
+        # A call has a home folder of its own, and what it misses there counts as a file.
+        return frozenset(os.environ) - {"HOME"}
+    return frozenset(name for one in own for name in one.variables if name in os.environ)
+
+
 def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> UnsentState:
     """Return what the client must remember of a unit's finished walks to judge its misses."""
     walks = [function, *(walk for walk in arguments if walk.steps or walk.refusals)]
     is_watched = any(("environment",) in walk.carried for walk in walks)
     given = [name for name, _ in function.options.setup.env]
     return UnsentState(
-        frozenset(os.environ).difference(given) if is_watched else frozenset(),
+        _own_variables(walks).difference(given) if is_watched else frozenset(),
         bool(given),
         [(walk.bound, walk.module_steps, walk.refusals) for walk in walks],
         {
