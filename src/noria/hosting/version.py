@@ -47,8 +47,6 @@ START: Final = "exec(compile(open('/noria/adapter/boot.py', 'rb').read(), '/nori
 """The code of a Python application's start-up. It returns, or exits with an error."""
 SERVE: Final = "import noria_adapter.main\nnoria_adapter.main.serve()"
 """The code that answers one request in the start-up's image. It ends with `os._exit`."""
-KEPT_HOME: Final = {"HOME": "/data/.home", "XDG_CACHE_HOME": "/.home/.cache"}
-"""The variables that ``--keep-home`` gives a service. Caches stay in the jail, so that they fill no copy."""
 
 
 class InvalidVersion(Error, ValueError):

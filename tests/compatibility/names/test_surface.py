@@ -7,7 +7,10 @@ import pytest
 
 from tests.compatibility.names.surface import Surface, broken, surface
 
-REMOVED = ["commands: noria deploy no longer takes --node-modules"]
+REMOVED = [
+    "commands: noria deploy no longer takes --node-modules",
+    "commands: noria deploy no longer takes --keep-home",
+]
 """What has gone on purpose. The change log gives each its upgrade step."""
 
 

@@ -110,9 +110,6 @@ class Jail:
         self._send = send
         self.process.serve(keep_sending())
 
-    async def fleeting_files(self) -> tuple[str, ...]:
-        return ()
-
     def take_report(self) -> TrafficReport:
         return TrafficReport()
 

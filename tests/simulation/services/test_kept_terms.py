@@ -37,7 +37,9 @@ async def update(stage, offer=None, **options):
 
 async def shown(stage):
     settings = (await succeed(stage, status.status)).fields["settings"]
-    return settings["cores"], settings["memory_bytes"] >> 20, settings["node_modules"], settings["visitors"]
+    is_fast = bool(stage.group.jails[-1].supervisor.readiness.program.settings.fast_writes)
+    sizes = settings["cores"], settings["memory_bytes"] >> 20
+    return *sizes, settings["node_modules"], settings["visitors"], is_fast
 
 
 async def a_service_keeps_its_options(world):
@@ -45,8 +47,8 @@ async def a_service_keeps_its_options(world):
     await stage.play(Pause(2), Backup(), Deploy("owner"), Pause(2))
     use = stage.group.app.use
     same = TermsOptions(exact_amount(BUDGET), exact_amount(USE))
-    assert not (await update(stage, same, memory="1.5GiB", without_modules=True)).warnings
-    wanted = (8, 1536, False, "owner")
+    assert not (await update(stage, same, memory="1.5GiB", without_modules=True, fast_writes=True)).warnings
+    wanted = (8, 1536, False, "owner", True)
     await stage.play(Rollback())
     assert await shown(stage) == wanted
     await succeed(stage, deploy.restore, file=stage.laptop.last_backup, offer=TermsOptions())
@@ -55,9 +57,11 @@ async def a_service_keeps_its_options(world):
     said = await update(stage, TermsOptions(exact_amount(BUDGET)))
     assert "--hosts" not in "".join(said.lines)
     assert (await shown(stage), stage.group.app.use) == (wanted, use)
-    [warning] = (await update(stage, TermsOptions(use="7 NOR", reset=["memory,node-modules"]))).warnings
+    [warning] = (
+        await update(stage, TermsOptions(use="7 NOR", reset=["memory,node-modules,fast-writes"]))
+    ).warnings
     assert "keeps its --use" in warning
-    assert await shown(stage) == (8, 1024, None, "owner")
+    assert await shown(stage) == (8, 1024, None, "owner", False)
 
     before = await next_answer(stage)
     assert (await succeed(stage, deploy.restart)).fields["version"] == 2

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -10,9 +9,8 @@ import typer
 
 from noria.cli.app.deletion import announce_deletion
 from noria.cli.app.descriptions import dates, money_fields, paid_for
-from noria.cli.app.options import ForceOption, NameArgument
+from noria.cli.app.options import ForceOption, NameArgument, UnusedYesOption
 from noria.cli.shared.command import command
-from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, any_access, connected
 from noria.cli.shared.output import CliOutput, note
@@ -114,7 +112,7 @@ async def close(
     ] = True,
     node: NodeOption = None,
     keys: KeyOptions,
-    yes: YesOption = False,
+    yes: UnusedYesOption = False,
 ) -> CliOutput:
     """End an application, and take back the rest of its escrow.
 
@@ -123,7 +121,6 @@ async def close(
     key = await keys.key()
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
         await announce_deletion(access, name, force=force)
-        hosted.announce = partial(announce_step, yes=yes)
         closing = await close_any(hosted, force=force)
         if closing.seconds_left is not None:
             last = closing.last_block

@@ -14,7 +14,6 @@ from noria.cli.shared.quantities import parse_memory, parse_seconds
 from noria.hosting.services.client.hosts import ServiceState
 from noria.hosting.services.client.packing import ServiceOptions
 from noria.hosting.services.client.set_aside import describe_oversized
-from noria.hosting.services.home import about_fleeting
 from noria.hosting.services.settings import VISITORS
 from noria.jail.protocol.calls import CORES_MAX
 from noria.primitives.addresses import checksum_address
@@ -115,12 +114,12 @@ class NativeServiceOptions:
             rich_help_panel=PANEL,
         ),
     ] = False
-    keeps_home: Annotated[
+    fast_writes: Annotated[
         bool,
         typer.Option(
-            "--keep-home",
-            help="Put the home folder into /data, so that it lasts and counts towards the 256 MiB.",
-            show_default="as before, or each restart empties it",
+            "--fast-writes",
+            help="Answer before other hosts have a copy. A takeover can then lose what seemed saved.",
+            show_default="as before, or only GET, HEAD and WebSockets do not wait",
             rich_help_panel=PANEL,
         ),
     ] = False
@@ -148,7 +147,7 @@ class NativeServiceOptions:
             if self != NativeServiceOptions():
                 raise BadArgument(
                     "--visitors, --port, --check, --cores, --memory, --packages, --no-node-modules, "
-                    "--keep-home, --connect and --every need --native"
+                    "--fast-writes, --connect and --every need --native"
                 )
             if len(words) > 1:
                 raise BadArgument("name one script, folder or .wasm file; a command needs --native")
@@ -173,7 +172,7 @@ class NativeServiceOptions:
             self.check or "",
             False if self.without_modules else None,
             self.connect or (),
-            self.keeps_home,
+            self.fast_writes,
         )
 
 
@@ -193,8 +192,6 @@ def service_rows(standing: ServiceState, expelled: list[Address]) -> list[tuple[
         ]
         if status.skipped:
             rows.append(("not copied", ", ".join(status.skipped)))
-        if status.fleeting:
-            rows.append(("not kept", about_fleeting(name, status.fleeting)))
     if standing.stopped_until:
         span = f"by a command of the owner, until about {format_untrusted_time(standing.stopped_until)}"
         rows.append(("stopped", f"{span}. If that command has ended, `noria deploy` starts it at once"))

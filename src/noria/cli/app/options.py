@@ -55,4 +55,7 @@ ReadersOption = Annotated[
         show_default="2; 1 in a group",
     ),
 ]
+UnusedYesOption = Annotated[
+    bool, typer.Option("--yes", "-y", help="Changes nothing: this command never asks.")
+]
 ForceOption = Annotated[bool, typer.Option("--force", help="Continue if no backup can be saved.")]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -89,8 +89,7 @@ class HostedApp:
     """The owner's operations on one application: deploy, roll back, back up, restore and close.
 
     `report` receives each step and each warning as a line. `locked` says at any time what a deployment
-    or a restore has locked, for the last words of an interrupted one. Replace `announce` to ask the owner
-    before a service loses its home folder. Otherwise that step is refused.
+    or a restore has locked, for the last words of an interrupted one.
 
     Each method reads the chain first, so an interrupted deployment or closing can be repeated, and pays
     nothing twice. They raise `LeaseError`, `HostsFailed` or `OperationError`, with the remedy.
@@ -112,7 +111,6 @@ class HostedApp:
         self.key = key
         self.lease = Lease(access, key, name)
         self.report = report
-        self.announce: Callable[[str], Awaitable[None]] = self._refuse
         self.locked = "this command has locked no money"
         self._has_waited_in_vain = False
         self._last_backups = LastBackups(self)
@@ -413,9 +411,6 @@ class HostedApp:
             f"{exact_amount(amount)} {verb} locked for {self.name}: see `noria app status {self.name}`. "
             f"`noria app close {self.name}` ends it, and returns the rest"
         )
-
-    async def _refuse(self, step: str) -> None:
-        raise OperationError(f"nothing has changed, because the owner cannot be asked: {step}")
 
     async def _without_other_releases(self, terms: Terms) -> Terms:
         """Name the miners of other releases, and take them out of ``--hosts``. A silent one stays.

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import asdict, replace
 
-from noria.hosting.version import KEPT_HOME, OPTIONS, InvalidVersion, Read, Settings, read_file
+from noria.hosting.version import OPTIONS, InvalidVersion, Read, Settings, read_file
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 
@@ -25,9 +25,11 @@ KEPT_OPTIONS: Final = {
     "packages": "packages",
     "node-modules": "node_modules",
     "entry": "entry",
-    "keep-home": "keeps_home",
+    "fast-writes": "fast_writes",
 }
 """The field of `KeptOptions` for each option's name."""
+_HOME_VARIABLES: Final = {"HOME": "/data/.home", "XDG_CACHE_HOME": "/.home/.cache"}
+"""Stored versions of release 0.8.0 can have these variables, which Noria itself has added."""
 
 
 class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -45,7 +47,7 @@ class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):
     node_modules: bool | None = None
     entry: str | None = None
     found_miners: tuple[Address, ...] | None = None
-    keeps_home: bool | None = None
+    fast_writes: bool | None = None
 
     @classmethod
     def of(cls, version: Folder, read: Read) -> KeptOptions | None:
@@ -91,8 +93,8 @@ class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):
             flags["packages"] = " ".join(f"--packages {shlex.quote(each)}" for each in self.packages)
         if self.node_modules is not None:
             flags["node-modules"] = "--files node_modules" if self.node_modules else "--no-node-modules"
-        if self.keeps_home:
-            flags["keep-home"] = "--keep-home"
+        if self.fast_writes:
+            flags["fast-writes"] = "--fast-writes"
         return flags
 
 
@@ -101,7 +103,7 @@ NOTHING_KEPT: Final = KeptOptions()
 
 def own_variables(settings: Settings) -> dict[str, str]:
     """Return the variables that come from ``--env-file``."""
-    return {name: value for name, value in settings.variables.items() if KEPT_HOME.get(name) != value}
+    return {name: value for name, value in settings.variables.items() if _HOME_VARIABLES.get(name) != value}
 
 
 def about_kept(flags: dict[str, str]) -> list[str]:

@@ -2,9 +2,10 @@
 
 A sandboxed application is deterministic, so all its hosts repeat each write. An ordinary server is not. A
 *service* therefore uses the rest of `noria.hosting` only to choose its three hosts, to pay them and to sign
-its history. One host, the *leader*, runs the server in the working folder ``/data``. About once a minute it
-takes a *copy* of that folder, which the other hosts store and confirm as the next head. If the leader fails,
-another host starts from the last confirmed copy. This is a *takeover*, and it loses the later writes.
+its history. One host, the *leader*, runs the server in the working folder ``/data``. It takes a *copy* of
+that folder about once a minute, and before it answers a request that may write. The other hosts store the
+copy, and confirm it as the next head. If the leader fails, another host starts from the last confirmed copy.
+This is a *takeover*, and it loses the later writes.
 
 - A *host* is a miner that fills one of a service's three *seats*, and its *node* is the process that it runs.
 - A *member* of the group is a founder or an admitted account. A member of a *term* is a host that signs.

@@ -116,9 +116,6 @@ class ServiceStatus(_ServiceMessage, frozen=True):
         Whether it leads, and cannot confirm a copy. An update waits for one, so no new version would start.
     copy_note
         The bytes and the rate of a long copy while it lasts.
-    fleeting
-        Some files of the jail that lie outside ``/data``, such as ``~/notes.db``. They end with the jail.
-        Only the owner gets them, because a file's name can be a secret.
     """
 
     phase: Phase
@@ -141,18 +138,19 @@ class ServiceStatus(_ServiceMessage, frozen=True):
     is_slow: bool = False
     is_copy_failing: bool = False
     copy_note: _Text = ""
-    fleeting: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
 
 
 class Opening(_ServiceMessage, frozen=True):
     """The first message of a pipe's channel: the address that the visitor has used, and its ticket.
 
-    With `is_probe`, the host only checks the ticket, and connects to no server.
+    With `is_probe`, the host only checks the ticket, and connects to no server. If the request `may_write`,
+    the host holds its response until the other hosts have the changes to ``/data``.
     """
 
     origin: Annotated[str, Meta(max_length=300)]
     ticket: Annotated[str, Meta(max_length=200)] = ""
     is_probe: bool = False
+    may_write: bool = False
 
 
 class Push(_ServiceMessage, frozen=True):

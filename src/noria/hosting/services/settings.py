@@ -47,6 +47,9 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     connect
         The destinations that it may reach, as in a native `Call`. An empty list is left unset, and is then
         not encoded, so that such a version keeps the bytes of stored ones.
+    fast_writes
+        Whether the response to a request that may write leaves before the changes have a copy. It is unset
+        unless it is true.
     """
 
     command: Command
@@ -58,6 +61,7 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     memory_bytes: Annotated[int, Meta(ge=MEMORY_BYTES_MIN, le=2**53)] = 1 << 30
     schedules: Annotated[tuple[Schedule, ...], Meta(max_length=SCHEDULES_MAX)] = ()
     connect: Annotated[tuple[str, ...], Meta(min_length=1, max_length=ENTRIES_MAX)] | UnsetType = UNSET
+    fast_writes: bool | UnsetType = UNSET
 
     def __post_init__(self) -> None:
         check_canonical(self.destinations)

@@ -16,7 +16,6 @@ from noria.hosting.services.client.hosts import ServiceState
 from noria.hosting.services.client.starting import StartupFailure, await_serving
 from noria.hosting.services.messages import ServiceStatus
 from noria.hosting.services.settings import ServiceSettings
-from noria.hosting.version import KEPT_HOME, Settings
 from noria.primitives.errors import OperationError
 from noria.work.files.manifest import Entry, Folder
 
@@ -134,17 +133,7 @@ async def test_only_an_update_advises_replacing_the_files_that_the_server_has_ch
     assert warnings == [True] * (state is None)
 
 
-async def test_the_previous_code_finds_the_home_folder_that_a_failed_update_has_moved(monkeypatch):
-    install = AsyncMock(return_value=InstalledVersion(Mock(), 2, 3, None, 0, []))
-    monkeypatch.setattr(hosted_service.HostedService, "_install", install)
-    with pytest.raises(OperationError, match="serves again"):
-        await update(monkeypatch, {}, [BROKEN, None], variables=KEPT_HOME)
-    returned = install.call_args.args[0]
-    assert "a" in {entry.path for entry in returned.folder.entries}
-    assert Settings.of(returned.folder, returned.chunks.__getitem__).variables == KEPT_HOME
-
-
-async def update(monkeypatch, before, failures, back=None, variables=(), **options):
+async def update(monkeypatch, before, failures, back=None, **options):
     monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: AsyncMock())
     monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=failures))
     hosted = AsyncMock(report=Mock(), owner=Mock(return_value=AsyncMock()))
@@ -154,12 +143,10 @@ async def update(monkeypatch, before, failures, back=None, variables=(), **optio
     hosted.install.side_effect = [installed, back or replace(installed, version=3)]
     service = hosted_service.HostedService(hosted)
     service._hosts.standing.return_value = standing(**before)
-    service._hosts.fleeting_files.return_value = ()
     service._request = AsyncMock(return_value=404)
     settings = ServiceSettings(("serve",), "3.12")
     previous, new = (
         hosted_service.ServiceVersion(Folder([Entry(name, 0, ())]), {}, settings) for name in "ab"
     )
-    new = replace(new, variables=dict(variables))
     await service._replace(previous, new, BaseVersion(), Mock(), **options)
     return hosted

@@ -2,13 +2,11 @@
 
 from contextlib import nullcontext
 from dataclasses import replace
-from functools import partial
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from noria.cli.shared.confirmation import announce_step
 from noria.hosting.client import hosted_app, lease
 from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.kept_terms import EndedApp, plan_on_kept_miners
@@ -56,8 +54,7 @@ def hosted(request, monkeypatch):
     return hosted
 
 
-async def test_other_miners_take_over_only_by_name_and_never_by_a_yes(hosted):
-    hosted.announce = partial(announce_step, yes=True)
+async def test_other_miners_take_over_only_by_name(hosted):
     with pytest.raises(lease.LeaseError, match="--reset hosts"):
         await hosted.reopen()
     with pytest.raises(lease.LeaseError):

@@ -43,9 +43,6 @@ class Hosts:
     async def expelled(self, _app):
         return []
 
-    async def fleeting_files(self):
-        return ()
-
     async def standing(self):
         serves = not (self.app.is_frozen or await self.await_serving())
         phase = "running" if serves else "stopped"

@@ -114,7 +114,7 @@ async def test_nothing_runs_during_a_pause_whatever_starts_or_stops(service):
     await never.process.stop(60)
     await killed.process.stop(0.1)
     assert (await never.wait(), await killed.wait()) == (-signal.SIGTERM, -signal.SIGKILL)
-    assert list(service.data.iterdir()) == []
+    assert [path.name for path in service.data.iterdir()] == [".home"]
     await service.jail.resume()
     await stopping
     assert (await late.wait(), await patient.wait()) == (0, 5)
@@ -123,7 +123,7 @@ async def test_nothing_runs_during_a_pause_whatever_starts_or_stops(service):
     waiting = await service.start("touch", "never")
     await service.jail.close()
     assert (await last.wait(), await waiting.wait()) == (-signal.SIGKILL, -signal.SIGKILL)
-    assert {path.name for path in service.data.iterdir()} == {"late", "patient"}
+    assert {path.name for path in service.data.iterdir()} == {".home", "late", "patient"}
 
 
 @pytest.mark.long

@@ -45,7 +45,7 @@ async def test_python_and_scripts_see_the_packages_and_leave_no_bytecode(new_ser
         (tmp_path / path).chmod(0o755)
     add_programs(tmp_path / "installed", packages / "bin", Path(sys.executable).resolve())
     service = await new_service([packages], {"TOKEN": "a b"}, port=8123)
-    script = "tool; python -c 'import own'; python3 -I -c 'import tool'; touch ~/a /tmp/b"
+    script = "tool; python -c 'import own'; python3 -I -c 'import tool'; touch ~/.cache/a /tmp/b; rm -r ~"
     printed = await service.stdout(script + "; echo $PWD $TOKEN $PORT > /dev/stdout")
     assert printed == "/packages/0/site-packages/more/tool.py shared\n" * 2 + "/data a b 8123\n"
     await service.jail.close()
@@ -235,7 +235,7 @@ async def test_a_missing_python_is_named(new_service):
 async def test_links_return_no_file_of_the_host(service, tmp_path):
     (secret := tmp_path / "secret").write_text("private")
     await service.stdout(
-        f"ln -s {secret} a; ln -s ../secret b; ln -s .. c; ! ln /noria/passwd d && ! cat a b"
+        f"ln -s {secret} a; ln -s ../secret b; ln -s .. c; ! ln /noria/passwd d && ! cat a b && rm -r ~"
     )
     found = scan(service.data, Store().version({}), EMPTY)
     assert plain_entries(found.state) == []

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest
 from noria.hosting.services.gateway.requests import SERVER_SECONDS
@@ -45,11 +46,12 @@ async def fetch(
         return head.status
 
     origin = f"http://{request.name}.localhost"
+    opening = partial(Opening, origin, may_write=request.method not in ("GET", "HEAD"))
     try:
-        return await services.pipes.through(request.name, Opening(origin), exchange)
+        return await services.pipes.through(request.name, opening(), exchange)
     except HttpError as error:
         # Only the host's refusal is an error with this status, so the server has seen nothing.
         if error.status != 401:
             raise
     ticket = sign_ticket(await key(), await services.audience(request.name, origin), time.time())
-    return await services.pipes.through(request.name, Opening(origin, ticket), exchange)
+    return await services.pipes.through(request.name, opening(ticket), exchange)

@@ -32,7 +32,6 @@ from noria.hosting.hub.views import App, State
 from noria.hosting.messages import GetLogs, Logs
 from noria.hosting.services.client.checking import request_status
 from noria.hosting.services.client.consent import Binaries, Commands, NoHosts, check_seated, consenting
-from noria.hosting.services.client.fleeting import warn_of_fleeting
 from noria.hosting.services.client.hidden import hidden_files
 from noria.hosting.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.hosting.services.client.hosts import ServiceHosts
@@ -64,8 +63,8 @@ from noria.work.files.manifest import Folder
 
 FAILURE_LINES: Final = 60
 LOSS: Final = (
-    "If the running machine dies, you lose what was written since the last copy, normally up to a minute, "
-    "even if a visitor saw it saved."
+    "If the running machine dies, you lose up to a minute of what the server has written by itself, for GET "
+    "requests, for WebSockets, or with --fast-writes."
 )
 
 
@@ -78,7 +77,6 @@ class DeployedService:
 
     installed: InstalledVersion
     settings: ServiceSettings
-    keeps_home: bool
 
 
 @asynccontextmanager
@@ -125,7 +123,6 @@ class HostedService:
         self._report = hosted.report
         self._hosts = ServiceHosts(hosted.links, hosted.key, hosted.name)
         self._request = partial(request_status, hosted)
-        self._warn_of_fleeting = partial(warn_of_fleeting, hosted, self._hosts)
 
     async def deploy(
         self,
@@ -187,7 +184,6 @@ class HostedService:
                 self._hosts, old, new.settings, packed.foreign, self._report, packed.binaries, present
             )
             await try_on_seated(self._hosts, old, new.settings, self._report)
-            await self._warn_of_fleeting(ends_jail=True, will_keep_home=bool(new.options.keeps_home))
         else:
             new = await self._open(terms, new, ended, None, packed.foreign, packed.binaries)
         basis = await self._await_hosts(new.settings, basis, at_once)
@@ -210,7 +206,6 @@ class HostedService:
             )
         await check_seated(self._hosts, app, wanted.settings, (), self._report, present=present.settings)
         await self._hosted.warn_of_variables(app, survey, wanted.folder)
-        await self._warn_of_fleeting(ends_jail=True)
         basis = BaseVersion.of(app, survey)
         return await self._replace(present, wanted, basis, show_log, keeps_silent=True, began=app)
 
@@ -222,7 +217,6 @@ class HostedService:
         if not version.recorded:
             self._report(f"the backup's version {UNRECORDED}")
         basis = BaseVersion()
-        await self._warn_of_fleeting(ends_jail=True)
         if old := await self._hosted.find_open():
             survey = await (self._hosted.survey(old) if force else self._hosted.known_survey(old))
             await self._hosted.check_update(old, survey, is_native=True)
@@ -250,7 +244,6 @@ class HostedService:
 
         It makes no new version, which would push one out of the five that a rollback can reach.
         """
-        await self._warn_of_fleeting(ends_jail=True)
         app = await self._lease.read()
         if not (update := (await self._hosted.known_survey(app)).update):
             raise OperationError(f"{self.name} has no version yet: run `noria deploy`")
@@ -268,7 +261,6 @@ class HostedService:
     async def backup(self, file: Path) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
-        await self._warn_of_fleeting(ends_jail=False)
         self._report("taking a fresh copy")
         if problem := standing.copy_blocking_reason or await self._hosts.take_copy(
             report=self._hosted.report
@@ -290,7 +282,6 @@ class HostedService:
 
     async def close(self, *, force: bool = False) -> Closing:
         """Stop the server, save its data, and end the service. `HostedApp.refund` follows."""
-        await self._warn_of_fleeting(ends_jail=True)
         stopping = StopSession(self._hosted, self._hosts, await self._lease.read(), force=force)
         async with stopping.held() as flush:
             return await self._hosted.close(force=force, flush=flush)
@@ -459,7 +450,6 @@ class HostedService:
         if failure is None:
             if new.options.check and not check:
                 await self._warn_of_check(new.options.check)
-            await self._warn_of_fleeting(ends_jail=False)
             hidden = []
             try:
                 # A backup's changed files are the data that the owner wants back.
@@ -468,7 +458,7 @@ class HostedService:
             except Error as error:  # The version serves, so the command must not fail.
                 self._report(f"warning: it is not known whether changed files hide yours: {error}")
             installed = dataclasses.replace(installed, hidden=hidden)
-            return DeployedService(installed, new.settings, keeps_home=bool(new.options.keeps_home))
+            return DeployedService(installed, new.settings)
         reason = failure.describe(installed.version)
         # The cause lies with the hosts or the money, so the previous code would fare no better.
         if not failure.is_own:
@@ -491,7 +481,7 @@ class HostedService:
             )
         self._report(f"{reason}; returning to the previous code")
         failed = BaseVersion(installed.app.lease, installed.version)
-        previous = previous.keeping_home_of(new).no_wider(new, self._report)
+        previous = previous.no_wider(new, self._report)
         outcome = await self._return_to(previous, failed, check, show_log)
         if failure.is_silent:
             outcome += (

@@ -126,12 +126,6 @@ class ServiceHosts:
         hosts = {*app.hosts, *(app.allowed if with_former else ())}
         return ServiceState(app, *await self.ask_all(hosts, wire.GetService(), ServiceStatus))
 
-    async def fleeting_files(self) -> tuple[str, ...]:
-        """Return the leader's `ServiceStatus.fleeting`, or nothing if it does not answer."""
-        leaders = (await find_app(self.access, self.name)).term.members[:1]
-        answers, _ = await self.ask_all(leaders, wire.GetService(), ServiceStatus)
-        return next((status.fleeting for status in answers.values()), ())
-
     def warn_of_releases(self, miners: Iterable[Address], report: Say) -> None:
         """Do what `warn_of_other_releases` describes."""
         warn_of_other_releases(self._links, miners, report)

@@ -38,7 +38,6 @@ from noria.hosting.services.client.programs import (
     own_path,
     split,
 )
-from noria.hosting.services.home import HOME_IS_DATA, MARKER
 from noria.hosting.services.settings import (
     EVERY_SECONDS_MIN,
     SCHEDULES_MAX,
@@ -48,7 +47,7 @@ from noria.hosting.services.settings import (
     ServiceSettings,
     Visitors,
 )
-from noria.hosting.version import CHUNK_BYTES, FILES, KEPT_HOME, OPTIONS, SETTINGS, CannotHost, Settings
+from noria.hosting.version import CHUNK_BYTES, FILES, OPTIONS, SETTINGS, CannotHost, Settings
 from noria.jail.connections.destinations import InvalidDestination, parse_destinations
 from noria.jail.protocol.calls import InvalidCall, check_env
 from noria.native.functions import PYTHON
@@ -68,7 +67,7 @@ class ServiceOptions:
     `packages` is the option of native calls. Each of `schedules` has seconds and a command line.
     `check` is a path that the new version must answer with a status below 400. Without `node_modules`,
     that folder is sent if a command runs Node. `connect` names the destinations that the service may reach.
-    If it `keeps_home`, its home folder lies in ``/data``.
+    With `fast_writes`, no response waits for a copy of the data.
     """
 
     command: Sequence[str]
@@ -81,7 +80,7 @@ class ServiceOptions:
     check: str = ""
     node_modules: bool | None = None
     connect: str | Sequence[str] = ()
-    keeps_home: bool = False
+    fast_writes: bool = False
 
     @property
     def given(self) -> KeptOptions:
@@ -94,7 +93,7 @@ class ServiceOptions:
             self.check or None,
             packages,
             self.node_modules,
-            keeps_home=self.keeps_home or None,
+            fast_writes=self.fast_writes or None,
         )
 
 
@@ -186,18 +185,15 @@ def pack_service(
         memory_bytes=options.memory_bytes or 1 << 30,
         schedules=tuple(map(Schedule, periods, map(command, scheduled))),
         connect=destinations or UNSET,
+        fast_writes=options.fast_writes or UNSET,
     )
     files = {FILES + name: data for name, data in (own | modules.files).items()}
     files |= {f"{FILES}{SENT_PACKAGES}/{name}": data for name, data in chosen.files.items()}
     files |= {SETTINGS: encode_settings(Settings("native", "", variables)), SERVICE: settings.encode()}
-    if options.keeps_home:
-        files |= files_for_kept_home(variables)
     files[OPTIONS] = options.encode()
     version, chunks = chunked(files)
     lines = [f"a native service for Python {PYTHON}, {version.size / 2**20:.1f} MiB"]
     lines += [*about_files(found, variables), *modules.lines, *chosen.lines]
-    if options.keeps_home:
-        lines.append(HOME_IS_DATA)
     if destinations:
         lines.append(f"it may connect to {', '.join(destinations)}")
     lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)
@@ -220,12 +216,6 @@ def pack_service(
         lines,
         tuple(binaries[:BINARIES_MAX]),
     )
-
-
-def files_for_kept_home(variables: Mapping[str, str]) -> dict[str, bytes]:
-    """Return the files that make a version with these variables keep its home folder."""
-    settings = Settings("native", "", KEPT_HOME | dict(variables))
-    return {SETTINGS: encode_settings(settings), FILES + MARKER: b""}
 
 
 def warn_of_omissions(present: ServiceSettings | None, new: ServiceSettings, report: Say) -> None:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -12,9 +11,9 @@ from msgspec.structs import replace
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.kept_options import KeptOptions, format_memory
 from noria.hosting.client.owner import Owner
-from noria.hosting.services.client.packing import files_for_kept_home, with_file, with_settings
+from noria.hosting.services.client.packing import with_file, with_settings
 from noria.hosting.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
-from noria.hosting.version import KEPT_HOME, OPTIONS, SETTINGS, InvalidVersion, Read, Settings, Update
+from noria.hosting.version import OPTIONS, Read, Update
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
@@ -32,30 +31,24 @@ class ServiceVersion:
     chunks: Mapping[BlobId, bytes]
     settings: ServiceSettings
     recorded: KeptOptions | None = None
-    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @classmethod
     def of(cls, folder: Folder, chunks: Mapping[BlobId, bytes], read: Read | None = None) -> ServiceVersion:
         """Parse a version from its `chunks`, or else through `read`."""
         read = read or chunks.__getitem__
-        variables = {}
-        with suppress(InvalidVersion):  # Hosts do not run such a version, but its owner must replace it.
-            variables = Settings.of(folder, read).variables
-        return cls(folder, chunks, ServiceSettings.of(folder, read), KeptOptions.of(folder, read), variables)
+        return cls(folder, chunks, ServiceSettings.of(folder, read), KeptOptions.of(folder, read))
 
     @classmethod
     async def download(cls, owner: Owner, update: Update) -> ServiceVersion:
         """Read a version that the hosts keep."""
         folder = await owner.folder(update.root)
-        return cls.of(folder, {}, await owner.reader(folder, SERVICE, OPTIONS, SETTINGS))
+        return cls.of(folder, {}, await owner.reader(folder, SERVICE, OPTIONS))
 
     @property
     def options(self) -> KeptOptions:
         """What the next version keeps. Without a record, the settings still tell the sizes and the port."""
         settings = self.settings
-        options = self.recorded or KeptOptions(settings.cores, settings.memory_bytes, settings.port or None)
-        # The variable decides, because a rollback by release 0.7.0 drops the option from the record.
-        return replace(options, keeps_home=self.variables.get("HOME") == KEPT_HOME["HOME"] or None)
+        return self.recorded or KeptOptions(settings.cores, settings.memory_bytes, settings.port or None)
 
     def visited_by(self, visitors: Visitors) -> ServiceVersion:
         """Return this version with other visitors."""
@@ -78,6 +71,7 @@ class ServiceVersion:
 
         It gets the larger of each size, because either its code or today's load may need that. Its port and
         its packages belong to its code. The present options that it lacks stay recorded for the next update.
+        Whether responses wait for a copy stays as the owner has last decided.
         """
         cores = max(self.settings.cores, present.settings.cores)
         memory = max(self.settings.memory_bytes, present.settings.memory_bytes)
@@ -96,19 +90,12 @@ class ServiceVersion:
             report(f"the earlier code brings back its --connect: {','.join(destinations) or 'none'}")
         if self.settings.schedules != present.settings.schedules:
             report("the earlier code brings back its --every, in place of the present scheduled commands")
-        settings = replace(self.settings, cores=cores, memory_bytes=memory)
+        options = replace(options, fast_writes=present.options.fast_writes)
+        settings = replace(
+            self.settings, cores=cores, memory_bytes=memory, fast_writes=present.settings.fast_writes
+        )
         recorded = options if self.recorded or present.recorded else None
-        return self.keeping_home_of(present)._with(settings, recorded).no_wider(present, report)
-
-    def keeping_home_of(self, other: ServiceVersion) -> ServiceVersion:
-        """Return this version with a kept home folder if `other` has one, so that it finds the data there."""
-        if not other.options.keeps_home:
-            return self
-        folder = self.folder
-        chunks = self.chunks
-        for path, data in files_for_kept_home(self.variables).items():
-            folder, chunks = with_file(folder, chunks, path, data)
-        return ServiceVersion(folder, chunks, self.settings, self.recorded, KEPT_HOME | dict(self.variables))
+        return self._with(settings, recorded).no_wider(present, report)
 
     def warn_of_unrecorded(self, new: ServiceVersion, report: Say) -> None:
         """Say what an update cannot keep of this version, if an older release has deployed it."""
@@ -126,7 +113,7 @@ class ServiceVersion:
             folder, chunks = with_settings(folder, chunks, settings)
         if recorded and recorded != self.recorded:
             folder, chunks = with_file(folder, chunks, OPTIONS, recorded.encode())
-        return ServiceVersion(folder, chunks, settings, recorded, self.variables)
+        return ServiceVersion(folder, chunks, settings, recorded)
 
 
 def _about_size(option: str, earlier: int, present: int, show: Callable[[int], str]) -> str:

@@ -108,7 +108,9 @@ class ServiceGateway:
             await self._serve_own(arrival, scope, send)
             return
         ticket = await self._ticket(arrival)
-        through = partial(self.pipes.through, arrival.name, Opening(arrival.origin, ticket))
+        may_write = scope["type"] == "http" and arrival.method not in ("GET", "HEAD")
+        opening = Opening(arrival.origin, ticket, may_write=may_write)
+        through = partial(self.pipes.through, arrival.name, opening)
         try:
             if scope["type"] == "http":
                 relay = RequestRelay(arrival, receive, send, list(login.PERSONAL) if ticket else [])
@@ -203,7 +205,7 @@ PROBE_SECONDS: Final = 30.0
 _HOSTS_MAX: Final = 4_096
 _DIAL_SECONDS: Final = 5.0
 _NOT_LEADING: Final = 421
-_REFUSALS: Final = (401, 402, 403, 503)
+_REFUSALS: Final = (401, 402, 403, 503, 504)
 
 _T = TypeVar("_T")
 

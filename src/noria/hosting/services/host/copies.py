@@ -103,6 +103,8 @@ class DataCopier:
         self._proposing = asyncio.Lock()
         self._is_unanswered = False
         """Whether the last snapshot may still wait in the leader's queue, which keeps their order."""
+        self._next_result: asyncio.Future[str] | None = None
+        """The result of the next copy to begin, if a response waits for it."""
 
     @property
     def lasting_problem(self) -> str:
@@ -126,6 +128,17 @@ class DataCopier:
         self._due = 0
         self.activity.note_use()
         self._copy_rest.wake()
+
+    async def await_copy(self) -> str:
+        """Wait until all that ``/data`` holds now is confirmed. Return the problem, or nothing.
+
+        Callers share one copy, which goes on if they leave. A scan that finds no change asks no other host.
+        """
+        if (result := self._next_result) is None:
+            result = self._next_result = asyncio.get_running_loop().create_future()
+        self.hurry()
+        await asyncio.wait([result], timeout=self._intervals.response)
+        return result.result() if result.done() else NOT_CONFIRMED
 
     def note_charge(self) -> None:
         """Have the use confirmed at once if enough has accumulated."""
@@ -184,30 +197,39 @@ class DataCopier:
         """
         async with self._data.lock:
             self._due = loop_time() + self._intervals.copy
-            if self._data.origin is None:
-                if not self._seat.leads:
-                    return DEPOSED
-                # No server has run here, as after a takeover during a stop, so the last copy is confirmed.
-                return (
-                    await self._reconfirm_state(await self._stop_time(stop_seconds)) if stop_seconds else ""
-                )
-            began = int(time.time())
-            before = self.problem
-            self._behind_since = self._behind_since or loop_time()
+            # A later caller may have written after the scan, and so waits for the copy after this one.
+            result, self._next_result = self._next_result, None
+            problem = NOT_CONFIRMED
             try:
-                await self._copy(stop_seconds, uses_reserve=uses_reserve)
-            except Exception as error:
-                is_named = isinstance(error, CopyFailed | ServiceDataTooLarge)
-                self.problem = (str(error) if is_named else repr(error))[:TEXT_MAX]
-                if self.problem != before:
-                    self._log.remark(f"a copy of the data has failed: {self.problem}")
-                    is_known = is_named or isinstance(error, RUN_ERRORS)
-                    _log.warning("service_copy_failed", reason=self.problem, exc_info=not is_known)
-            else:
-                self.copied_at = began
-                self.problem = ""
-                self._behind_since = None
-            return self.problem
+                problem = await self._take(stop_seconds, uses_reserve=uses_reserve)
+            finally:
+                if result is not None:
+                    result.set_result(problem)
+            return problem
+
+    async def _take(self, stop_seconds: int, *, uses_reserve: bool) -> str:
+        if self._data.origin is None:
+            if not self._seat.leads:
+                return DEPOSED
+            # No server has run here, as after a takeover during a stop, so the last copy is confirmed.
+            return await self._reconfirm_state(await self._stop_time(stop_seconds)) if stop_seconds else ""
+        began = int(time.time())
+        before = self.problem
+        self._behind_since = self._behind_since or loop_time()
+        try:
+            await self._copy(stop_seconds, uses_reserve=uses_reserve)
+        except Exception as error:
+            is_named = isinstance(error, CopyFailed | ServiceDataTooLarge)
+            self.problem = (str(error) if is_named else repr(error))[:TEXT_MAX]
+            if self.problem != before:
+                self._log.remark(f"a copy of the data has failed: {self.problem}")
+                is_known = is_named or isinstance(error, RUN_ERRORS)
+                _log.warning("service_copy_failed", reason=self.problem, exc_info=not is_known)
+        else:
+            self.copied_at = began
+            self.problem = ""
+            self._behind_since = None
+        return self.problem
 
     async def _copy(self, stop_seconds: int, *, uses_reserve: bool) -> None:
         self._check()

@@ -15,6 +15,8 @@ class ServiceIntervals:
         Between the steps of a change, and between looks at a jail's promise, CPU time and limits.
     copy, copy_failure, last_copy
         Between copies; how long they may fail before the server stops; how long a stopping node tries one.
+    response
+        How long a response waits for a copy. It outlasts the replacement of a dead standby.
     standby_failure
         How long a standby may fail to take a copy, before the leader proposes it all the same.
     grace
@@ -38,6 +40,7 @@ class ServiceIntervals:
     copy: float = 60
     copy_failure: float = 300
     last_copy: float = 15
+    response: float = 60
     grace: float = 5
     restart: float = 1
     restart_max: float = 60

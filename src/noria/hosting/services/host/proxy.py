@@ -29,6 +29,10 @@ from noria.primitives.concurrency.background import loop_time, race
 DEATH_SECONDS: Final = 0.05
 """How long after the end of a socket the news of the server's death may arrive."""
 NOT_RUNNING: Final = "the service is not running"
+NOT_COPIED: Final = (
+    "The request has reached the service, but no second host has its changes yet, so they may be lost. "
+    "Check before you repeat it."
+)
 
 
 class RequestProxy:
@@ -86,9 +90,18 @@ class RequestProxy:
                 raise ChannelRefused(503, (is_logged_in and self._supervisor.status().reason) or NOT_RUNNING)
             await asyncio.sleep(self._intervals.tick)
         instance, server = found
+        program = self._supervisor.readiness.program
+        is_held = opening.may_write and not (program and program.settings.fast_writes)
         with server:
-            moving = pump(channel, server, self._await_promise, partial(_has_died, instance))
+            hold = self._await_copy if is_held else None
+            moving = pump(channel, server, self._await_promise, partial(_has_died, instance), hold)
             await race(moving, self._watch_access(peer, opening, visitors))
+
+    async def _await_copy(self) -> None:
+        """Return once a takeover would keep what the server has written, or raise `ChannelRefused`."""
+        # The problem can name the service's files, so it stays in the owner's log and status.
+        if await self._supervisor.copier.await_copy():
+            raise ChannelRefused(504, NOT_COPIED)
 
     def _visitors(self) -> Visitors | None:
         """Return who may visit the confirmed version, or None until it is read."""
@@ -171,6 +184,7 @@ async def pump(
     server: socket.socket,
     gate: Callable[[], Awaitable[None]],
     has_died: Callable[[], Awaitable[bool]],
+    hold: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Work until the server ends or either side fails, and close the socket. The caller closes the channel.
 
@@ -178,6 +192,9 @@ async def pump(
     closed in good order. The kernel does that for a killed process too, so `has_died` decides. Otherwise
     the channel is aborted, but only after all that the server has sent: a server that refuses an upload
     answers, and then resets the connection by closing it with unread bytes.
+
+    Each piece of the response waits for `hold`, whose errors pass through. The first piece is not enough,
+    because a server may send its headers before it does the work.
     """
     loop = asyncio.get_running_loop()
     is_reset = False
@@ -202,6 +219,8 @@ async def pump(
         nonlocal is_clean, is_reset
         try:
             while data := await loop.sock_recv(server, READ_BYTES):
+                if hold:
+                    await hold()
                 await channel.write(data)
                 await asyncio.sleep(0)
         except OSError:
@@ -209,6 +228,9 @@ async def pump(
         if is_reset or await has_died():
             await channel.flush()
         else:
+            # The end completes a response without a length. A gateway that has all it needs says so.
+            if hold and not channel.has_ended:
+                await hold()
             channel.end()
             is_clean = True
 

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Final
 
 import structlog
-from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.hosting.heads import signer
@@ -156,9 +155,7 @@ class ServiceServer:
         is_owner = caller == replica.app.owner
         match body:
             case wire.GetService() if is_owner:
-                # The owner may be about to end the jail, and must then know of its newest files.
-                await supervisor.fleeting.look_briefly()
-                return replace(supervisor.status(), fleeting=supervisor.fleeting.paths)
+                return supervisor.status()
             case wire.GetService() if caller:
                 if replica.trusts(caller) or await self._consents.is_member(caller):
                     return supervisor.status()

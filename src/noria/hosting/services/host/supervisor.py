@@ -25,7 +25,6 @@ from noria.hosting.services.host.copies import NOT_CONFIRMED, TEXT_MAX, CopyFetc
 from noria.hosting.services.host.decisions import DataFit, HoldAction, HoldConditions, ServiceHold, holds_of
 from noria.hosting.services.host.farewell import take_leave
 from noria.hosting.services.host.fence import ConnectionFence
-from noria.hosting.services.host.fleeting import FleetingFiles
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.host.leaders import LeaderHistoryStore
 from noria.hosting.services.host.log import ServiceLog
@@ -80,7 +79,6 @@ class Supervisor:
         self.copier = DataCopier(seat, self.data, self.allowance, self._standstill, log, intervals)
         self.fetcher = CopyFetcher(replica, intervals)
         self.commands = ExecCommands(self._jail_for_command, self.copier.take, intervals)
-        self.fleeting = FleetingFiles(replica.app.name, lambda: self._run, log)
         self._leaders = LeaderHistoryStore(replica)
         self._allowance_lease = b""
         self._scratch = folder / "jail"
@@ -113,7 +111,6 @@ class Supervisor:
         """Work until cancelled. Then stop the server, and take a last copy if the other hosts answer."""
         self._tasks.spawn(self.copier.copy_regularly())
         self._tasks.spawn(self.copier.confirm_use())
-        self._tasks.spawn(self.fleeting.look_regularly(self._intervals.copy))
         try:
             while True:
                 try:

@@ -11,10 +11,11 @@ from noria.hosting.services.jail import processes, worker
 from noria.hosting.services.settings import SENT_PACKAGES
 from noria.jail.folder import HOME, OWN
 from noria.jail.mounts.venv import venv_layout
-from noria.jail.mounts.view import VENV, Python, site_folder
+from noria.jail.mounts.view import ETC, VENV, Python, site_folder
 from noria.jail.process import ServiceJailOptions, worker_sources
 
 VARIABLES: Final = {
+    "HOME": worker.HOME,
     "VIRTUAL_ENV": VENV,
     "PYTHONUNBUFFERED": "1",
     "NUMBA_CACHE_DIR": f"{HOME}/.cache/numba",
@@ -35,6 +36,8 @@ def resident(data: Path, python: Python, packages: Sequence[Path]) -> ServiceJai
     layout = venv_layout(python, places, [f"/data/{SENT_PACKAGES}"])
     files = {f"{venv}/{name}": data for name, data in layout.files.items()}
     files["jupyter/jupyter_server_config.json"] = json.dumps(JUPYTER).encode()
+    # Java and ssh ignore the variable, and look their home folder up here.
+    files["passwd"] = ETC["passwd"].replace(HOME, worker.HOME).encode()
     files |= worker_sources("code/noria/jail")
     for module in (processes, worker):
         files[f"code/{module.__name__.replace('.', '/')}.py"] = Path(str(module.__file__)).read_bytes()

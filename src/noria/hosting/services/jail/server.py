@@ -21,7 +21,6 @@ from typing import Final, TypeAlias
 from noria._core import MachineFailure
 from noria.hosting.services.jail import worker
 from noria.hosting.services.jail.environment import resident, variables_of
-from noria.hosting.services.jail.fleeting import fleeting_files
 from noria.hosting.services.jail.orders import JailWorkerAnswer, JailWorkerClient
 from noria.hosting.services.jail.processes import Status, all_processes, descendants, status_of
 from noria.hosting.services.settings import ServiceSettings
@@ -29,12 +28,11 @@ from noria.jail.connections.policy import ConnectionPolicy
 from noria.jail.connections.relay import JailRelay
 from noria.jail.connections.traffic import TrafficReport
 from noria.jail.cores import claim_cores
-from noria.jail.mounts.view import DATA, SCRATCH, View
+from noria.jail.mounts.view import DATA, View
 from noria.jail.process import DEATH_SECONDS, Jail, JailBroken, hand_over, remove_folder
 from noria.jail.protocol.calls import Call
 from noria.jail.usage import Meter
 from noria.jail.watch import Storage, Watch
-from noria.primitives.system.storage import O_PATH
 
 ANSWER_SECONDS: Final = 60
 """A worker that takes longer for an order counts as dead."""
@@ -207,15 +205,6 @@ class ServerJail:
             raise MachineFailure(f"this machine cannot measure the jail: {error}") from error
         self._require_open()
 
-    async def fleeting_files(self) -> tuple[str, ...]:
-        """Return some of the files that will end with this jail. A jail that has ended has none."""
-        # With a kept home folder, ``~`` is another place. A program may ignore the variable.
-        names = SCRATCH if "HOME" in self._variables else SCRATCH | {"home": "~"}
-        if self._closing is None:
-            with suppress(OSError):
-                return await asyncio.wrap_future(self._thread.submit(self._opened.fleeting_files, names))
-        return ()
-
     def take_report(self) -> TrafficReport:
         """Return what the outgoing connections have done since the last report."""
         relay = self._opened.relay
@@ -343,14 +332,6 @@ class _JailResources:
     def check(self) -> None:
         self.jail.lower_priority()
         self._watch.check()
-
-    def fleeting_files(self, names: Mapping[str, str]) -> tuple[str, ...]:
-        with ExitStack() as stack:
-            places = {}
-            for folder in ("home", "tmp", "work"):
-                places[names[folder]] = handle = os.open(self.jail.folder / folder, O_PATH | os.O_DIRECTORY)
-                stack.callback(os.close, handle)
-            return fleeting_files(places | {"/dev/shm": self.jail.meter.shm})
 
     def close(self) -> bool:
         """Return whether all processes have died. Only then is anything released."""

@@ -40,6 +40,7 @@ from noria.hosting.services.jail.processes import (
     listening_ports,
     resting_threads,
 )
+from noria.jail.folder import HOME as SCRATCH_HOME
 from noria.jail.worker import greet
 
 PACKET = struct.Struct("<BQq")
@@ -51,6 +52,8 @@ LEFTOVER_SECONDS = 1
 """How long processes may outlive their command. Helpers of libraries end with their pipes."""
 STEP_SECONDS = 0.001
 CANNOT_RUN = 127
+HOME = "/data/.home"
+"""A service's home folder is part of its data, because many servers save there unasked."""
 LOOPBACKS = ((socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1"))
 _SET_CHILD_SUBREAPER = 36
 
@@ -403,10 +406,22 @@ class Worker:
         self.start_commands()
 
 
+def make_home() -> None:
+    """Create the home folder. Its cache is a link to the jail's scratch space, so that it fills no copy.
+
+    This happens inside the jail, because the server may have left a link in the folder's place.
+    """
+    # A full or read-only /data still needs a jail, in which the owner can mend it.
+    with suppress(OSError):
+        os.makedirs(HOME, 0o700, exist_ok=True)
+        os.symlink(SCRATCH_HOME, f"{HOME}/.cache")
+
+
 def main(descriptor: str, tasks: str, *_: str) -> None:
     """Serve the node."""
     node = socket.socket(fileno=int(descriptor))
     worker = Worker(node)
+    make_home()
     greet(node, int(tasks))
     with suppress(EOFError, ConnectionError):
         worker.serve()
