@@ -31,6 +31,8 @@ FIRST_BATCH_BYTES: Final = 256 << 10
 """Bytes of chunks in a message while the line's speed is unknown. They take two seconds at 1 Mbit/s."""
 PIECE_BYTES_MAX: Final = 128 << 10
 """Most bytes of a large write in one answer. A note behind them waits a second at 1 Mbit/s."""
+WRITE_STOP_SECONDS: Final = 120
+"""The longest `StopWrites`. It is how long a killed command keeps visitors from writing."""
 
 _T = TypeVar("_T")
 _Hash: TypeAlias = Annotated[Hash32, Meta(min_length=32, max_length=32)]
@@ -137,6 +139,16 @@ class Install(_AppMessage, frozen=True):
     update: _Small
 
 
+class StopWrites(_AppMessage, frozen=True):
+    """The owner: refuse visitors' writes in this lease for so many seconds from now.
+
+    The answer is a `Response`. If the hosts are quick enough, it has a head that was confirmed afterwards.
+    """
+
+    lease: _Hash
+    seconds: Annotated[int, Meta(ge=0, le=WRITE_STOP_SECONDS)] = WRITE_STOP_SECONDS
+
+
 class GetLogs(_AppMessage, frozen=True):
     """The owner or a seated host: the entries after a number, or with 0 the last. The answer is `Logs`."""
 
@@ -223,6 +235,7 @@ Body: TypeAlias = (
     | Chunks
     | Offer
     | Install
+    | StopWrites
     | GetLogs
     | GetStatus
     | Replicate

@@ -109,6 +109,7 @@ async def test_strangers_get_no_chunks_or_logs_and_change_nothing(cluster, hosts
         wire.Offer(version.manifest),
         wire.Chunks(tuple(map(read, version.chunks))),
         wire.Install(update),
+        wire.StopWrites(bytes(32)),
     ]
     note = wire.Replicate(wire.encode(Note(app.term.hash, 0.0)))
     between_hosts = [note, wire.PackedNote(b"", b""), wire.GetWrite(bytes(32), 0, 1)]

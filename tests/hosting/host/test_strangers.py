@@ -192,7 +192,7 @@ async def test_an_update_that_no_host_could_read_again_is_refused(cluster):
 
 async def test_the_write_that_renews_a_heads_time_is_refused_by_all(cluster):
     follower = (await cluster.open())[1]
-    write = Write(int(time.time()) + 20, bytes(16), update=rules._MALFORMED_UPDATE)
+    write = Write(int(time.time()) + 20, bytes(16), update=rules.MALFORMED_UPDATE)
     head = (await cluster.replica(follower).write(write, None)).certificate.head
     assert (head.refusal, head.time) == (400, write.time)
 

@@ -28,8 +28,6 @@ OTHER_WARNINGS = "--visitors", "hide yours"
 """These do not tell the owner that data may be missing."""
 ABSENT_HOST = "may have run the server before a takeover"
 """This warning excuses only the rows of the host that it names."""
-LAST_MOMENTS = "the backup lacks what visitors write after its download has begun"
-"""A sandboxed application has no stop, so a restore says this."""
 INTERRUPTED_CLOSE = "if an earlier `close` was interrupted"
 """A repeated close says this if it cannot ask the hosts for the last writes."""
 EVERY_ROW_SAVED = "after close or restore without a warning, every saved row is in a file"
@@ -263,8 +261,6 @@ def _check_ending(stage: Stage, old, said: Said) -> None:
     """Hold a close or a restore to its words. One that repeats another relies on what that has said."""
     if said.is_killed or any("may still be stopped" in line for line in said.lines):
         stage.may_be_down = True
-    if any(LAST_MOMENTS in line for line in said.lines):
-        stage.unstopped_leases.add(old.lease)
     if old and old.state == State.OPEN and stage.history.saved(old.lease):
         stage.ending = old.lease, said
     elif stage.ending:
@@ -279,8 +275,6 @@ def _vouched_rows(stage: Stage, lease: bytes, said: Said) -> set[str]:
     warnings = [line for line in said.warnings if not any(words in line for words in OTHER_WARNINGS)]
     if said.has("lacks later writes") or not all(ABSENT_HOST in line for line in warnings):
         return set()
-    if lease in stage.unstopped_leases and lease != stage.group.app.lease:
-        return stage.history.confirmed(lease, said.began)
     addresses = map(checksum_address, stage.group.addresses)
     absent = [number for number, address in enumerate(addresses) if address in "".join(warnings)]
     return stage.history.saved(lease, absent)

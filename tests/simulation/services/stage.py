@@ -26,8 +26,6 @@ class Stage:
         Whether the owner has been left with a stopped, broken or empty service, which `deploy` mends.
     ending
         The lease that the last close or restore has found open, and what that command has said.
-    unstopped_leases
-        The leases of which a restore has said that its backup lacks their last writes.
     names
         When the owner has made up each row and each version.
     """
@@ -42,7 +40,6 @@ class Stage:
     is_calm: bool = True
     may_be_down: bool = False
     ending: tuple[bytes, Said] | None = None
-    unstopped_leases: set[bytes] = field(default_factory=set)
     names: dict[str, float] = field(default_factory=dict)
 
     async def play(self, *steps) -> Said | None:

@@ -6,10 +6,11 @@ from unittest.mock import patch
 
 import pytest
 
+from noria.hosting.client.owner import HostsFailed, Owner
 from noria.hosting.services.client import hosted_service
 from tests.simulation.kernel.client import simulate
 from tests.simulation.services.commands import Backup, Close, Deploy, Restore, Rollback, Status
-from tests.simulation.services.faults import Abort, Before, Pause
+from tests.simulation.services.faults import Abort, Before, Congest, Pause, Restart
 from tests.simulation.services.story import begin
 from tests.simulation.services.takeover_steps import next_answer, tell
 
@@ -97,4 +98,52 @@ async def close_twice(world):
 @pytest.mark.long
 def test_a_repeated_close_saves_no_second_copy():
     outcome = simulate(close_twice)
+    assert not outcome.invariant, str(outcome)
+
+
+async def restore_beside(world, *faults):
+    """The step `Restore` itself checks that each saved row is in a file."""
+    stage = await begin(world, is_native=False)
+    said = await stage.play(Pause(3), Backup(), *faults, Restore())
+    assert (said.exit_code, said.warnings) == (0, [])
+    await next_answer(stage, 10)
+
+
+async def restore_fails_before_its_transaction(world):
+    stage = await begin(world, is_native=False)
+    await stage.play(Pause(3), Backup())
+    stage.is_calm = False
+    with patch.object(Owner, "backup", side_effect=HostsFailed("no host gives a backup")):
+        assert (await stage.play(Restore())).has("nothing has changed")
+    await next_answer(stage, 10)
+
+
+async def restore_cannot_reach_the_leader(world):
+    stage = await begin(world, is_native=False)
+    await stage.play(Pause(3), Backup())
+    stage.is_calm = False
+    leader = stage.group.miners[stage.group.number_of("leader")]
+    world.network.cut(stage.laptop.computer, others=[leader.computer])
+    assert (await stage.play(Restore())).has("still takes writes; nothing has changed")
+    await next_answer(stage, 10)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "faults",
+    [
+        [Before("laptop", "transaction", 0, each) for each in (Restart("leader", 0), Congest(12))],
+        [Before("laptop", "transaction", 0, Congest(150))],
+    ],
+    ids=["a restarted leader", "longer than one stop"],
+)
+def test_a_restore_stops_writes_until_its_transaction(faults):
+    outcome = simulate(restore_beside, *faults)
+    assert not outcome.invariant, str(outcome)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", [restore_fails_before_its_transaction, restore_cannot_reach_the_leader])
+def test_writes_go_on_after_a_refused_restore(story):
+    outcome = simulate(story)
     assert not outcome.invariant, str(outcome)

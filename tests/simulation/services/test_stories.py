@@ -131,7 +131,7 @@ CAUGHT = {
         "visitors widen only by --visitors",
         [Deploy("owner"), Backup(), Before("laptop", "transaction", 1, Abort()), Restore(), Deploy()],
     ),
-    "a_restore_hides_its_last_moments": (
+    "a_restore_stops_no_writes": (
         "every saved row is in a file",
         [InSandbox(), Backup(), Before("laptop", "transaction", 0, Congest(6)), Restore()],
     ),

@@ -243,12 +243,8 @@ def unknown_visitors_are_the_default() -> None:
 
 
 @variant
-def a_restore_hides_its_last_moments() -> None:
-    def redraw(redraw, hosted: HostedApp, *arguments, **options):
-        hosted.report = lambda _: None
-        return redraw(hosted, *arguments, **options)
-
-    _wrap(HostedApp, "redraw", redraw)
+def a_restore_stops_no_writes() -> None:
+    _set(Replica, "are_writes_stopped", False)
 
 
 @variant

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
@@ -35,6 +35,7 @@ from noria.hosting.client.rescuing import RescueClient
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.client.visiting import open_links
+from noria.hosting.client.write_stops import WriteStop
 from noria.hosting.heads import SEATS
 from noria.hosting.http_messages import HttpError
 from noria.hosting.hub import money
@@ -299,7 +300,8 @@ class HostedApp:
     ) -> InstalledVersion:
         """Replace the code and the state, on newly drawn hosts. See `deploy` for `at_once`.
 
-        It first saves the present state in the current folder. With `force`, it continues if that fails.
+        It first stops writes, and saves the present state in the current folder. With `force`, it continues
+        if that fails.
         """
         basis = BaseVersion()
         if not (old := await self.find_open()):
@@ -310,7 +312,10 @@ class HostedApp:
             await self.warn_of_variables(old, survey, backup.version, backup.chunks.__getitem__)
             self.keep_terms(terms, old, is_native=False, draws=True)
             allowed = await self._miners_for_restore(terms, old, backup)
-            basis = await self.redraw(old, allowed, force=force)
+            takes_no_writes = survey.shown.is_static if survey.shown else survey.is_known
+            stop = WriteStop(self.owner(old), self.report)
+            async with nullcontext() if takes_no_writes else stop.held(force=force):
+                basis = await self.redraw(old, allowed, force=force)
         await self.await_final_draw(at_once)
         # The backup may be of another application, or from another chain.
         version, chunks = backup.version_obeying(self._command_key())
@@ -329,12 +334,6 @@ class HostedApp:
         saved = await self._last_backups.save_latest(force, flush)
         # Blank hosts are those of a restore that was interrupted.
         resets = not saved.is_blank or allowed != old.allowed
-        if flush is None and saved.shown and not saved.shown.is_static:
-            # A sandboxed application has no stop, so no backup can be its last state for sure.
-            self.report(
-                "the old hosts serve until the new draw takes effect, so the backup lacks what visitors "
-                "write after its download has begun"
-            )
         if resets:
             await self.lease.reset(old, allowed)
         self.report(

@@ -139,6 +139,8 @@ class Replica:
         self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
         self._kept = decode(store.record("kept") or encode({}), dict[BlobId, int])
         """Further folders that must stay, each with the Unix time until which."""
+        self._stop = decode(store.record("stop") or encode((b"", 0)), tuple[bytes, int])
+        """The lease in which the owner has stopped writes, and the Unix time until which."""
         self._silent_until = 0.0
         self._expelled_at: dict[Address, float] = {}
         # Leases must also expire while the machine sleeps.
@@ -191,6 +193,12 @@ class Replica:
     def is_waiting(self) -> bool:
         """Whether this host takes no writes until a change of members is final or accepted."""
         return self._member.is_waiting
+
+    @property
+    def are_writes_stopped(self) -> bool:
+        """Whether the owner wants no visitor's write, because it is saving the last state."""
+        lease, until = self._stop
+        return lease == self.record.term.lease and time.time() < until
 
     @property
     def may_serve(self) -> bool:
@@ -255,6 +263,11 @@ class Replica:
         """Keep stored folders until a Unix time, even if the seat is lost. They replace the earlier ones."""
         self._kept = dict.fromkeys(roots, until)
         await asyncio.to_thread(self.store.save, {}, {"kept": encode(self._kept)})
+
+    async def stop_writes(self, lease: Hash32, seconds: int) -> None:
+        """Refuse visitors' writes for a while, also after a restart. Zero seconds end that."""
+        self._stop = lease, math.ceil(time.time() + seconds) if seconds else 0
+        await asyncio.to_thread(self.store.save, {}, {"stop": encode(self._stop)})
 
     def step_down(self) -> None:
         """Send no notes until the other members must have dropped this host."""
@@ -460,6 +473,8 @@ class Replica:
             return await self._take_snapshot(roots, write)
         elif not roots.update or Update.decode(roots.update).is_static:
             return Finished(None, refusal=405)
+        elif run.may_refuse and self.are_writes_stopped:
+            return Finished(None, refusal=503)
         elif run.may_refuse and (self.app.is_frozen or not self.meter.allows()):
             return Finished(None, refusal=402 if self.app.is_frozen else 429)
         _, gateway = self._writes.get(write.stamp, (None, None))

@@ -33,7 +33,7 @@ LAG_SECONDS_MAX: Final = 3_600
 """Rent runs only up to a head's time, so no host may keep that time far in the past."""
 WAITING_PATIENCES: Final = 4
 """A write waits so long that both followers can blame the leader at once, whatever grace each has given."""
-_MALFORMED_UPDATE: Final = b"\0"
+MALFORMED_UPDATE: Final = b"\0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -390,7 +390,7 @@ class Member:
         time = int(min(self._time, time_max - 2 * SKEW_SECONDS))
         is_asking = any(each.source == own.me for each in self._backlog.writes.values())
         if own.record.is_active and own.entry.head.time < time - LAG_SECONDS_MAX and not is_asking:
-            self._submit(Write(time, blake3(self._entropy)[:16], update=_MALFORMED_UPDATE))
+            self._submit(Write(time, blake3(self._entropy)[:16], update=MALFORMED_UPDATE))
 
     def _lacks_write(self, host: Address) -> bool:
         own = self._own

@@ -7,7 +7,7 @@ import secrets
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Final
 
 from noria.hosting import machine
@@ -17,6 +17,7 @@ from noria.hosting.host import events
 from noria.hosting.host.entries import AGE_SECONDS_MAX
 from noria.hosting.host.replica import RUN_ERRORS, RUN_SECONDS, Replica
 from noria.hosting.host.rescues import RescueFolder
+from noria.hosting.host.rules import MALFORMED_UPDATE
 from noria.hosting.host.shares import WorkerShares
 from noria.hosting.hub.calls import app_id
 from noria.hosting.hub.money import BYTE_FUEL
@@ -56,6 +57,9 @@ EXHAUSTED: Final = Response(b"This application has used its allowance for now. T
 LINE_FULL: Final = Response(
     b"Nothing was changed: other large requests are under way. Try later.", status=503
 )
+STOPPED: Final = Response(b"Nothing was changed: the application is being restored. Try later.", status=503)
+STOP_ANSWER_SECONDS: Final = 5.0
+"""How long the answer to a stop waits for a head. The owner takes a host for silent after twice that."""
 UNCONFIRMED: Final = Response(
     b"The hosts have not confirmed this request. It may still take effect.", status=504
 )
@@ -171,6 +175,8 @@ class HostServer:
                 if len(update) > UPDATE_BYTES_MAX:
                     raise Refusal(f"an update has at most {UPDATE_BYTES_MAX} bytes")
                 return await _install(replica, update)
+            case wire.StopWrites() if is_owner:
+                return await _stop_writes(replica, body)
         raise Refusal(
             "only the application's owner or its seated hosts may ask this, and only of a seated host"
         )
@@ -188,6 +194,8 @@ class HostServer:
         if replica.app.is_frozen:
             return FROZEN
         if not (visit.is_read or visit.at):
+            if replica.are_writes_stopped:
+                return STOPPED
             leads = replica.record.term.members[0] == self._key.address
             if replica.meter.overdraft > 0 or (leads and not replica.meter.allows(peer)):
                 return EXHAUSTED
@@ -267,6 +275,17 @@ async def _install(replica: Replica, update: bytes) -> Response:
     if replica.awaited_update is write:
         replica.awaited_update = None
     return response
+
+
+async def _stop_writes(replica: Replica, order: wire.StopWrites) -> Response:
+    """Obey a stop, and submit a write that the leader refuses. Its head follows any write that still runs."""
+    await replica.stop_writes(order.lease, order.seconds)
+    if order.seconds:
+        marker = Write(int(time.time()), secrets.token_bytes(16), update=MALFORMED_UPDATE)
+        with suppress(Refusal, TimeoutError):
+            async with asyncio.timeout(STOP_ANSWER_SECONDS):
+                return await _write(replica, marker, None) or UNCONFIRMED
+    return UNCONFIRMED
 
 
 async def _write(replica: Replica, write: Write, gateway: str | None) -> Response | None:
