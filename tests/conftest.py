@@ -10,10 +10,11 @@ import random
 import re
 import signal
 import sys
+import time
 import warnings
 import weakref
 from collections import Counter
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
@@ -255,6 +256,19 @@ def no_default_sample() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(settings_module, "SAMPLE", 0.0)
         yield
+
+
+@pytest.fixture
+def move_to() -> Iterator[Callable[[str], None]]:
+    """Return a function that moves this process to a time zone until the test ends."""
+    with pytest.MonkeyPatch.context() as patch:
+
+        def move_to(zone: str) -> None:
+            patch.setenv("TZ", zone)
+            time.tzset()
+
+        yield move_to
+    time.tzset()
 
 
 @pytest.fixture

@@ -8,6 +8,8 @@ import pytest
 from noria.work.runtimes.catalogue import pinned
 
 FILES = {
+    "hosting/adapter/local_time.z": "edebc6b252caaae3",
+    "hosting/adapter/sql_time.z": "b87a8c0df8c9e9a4",
     "inference/engine/guest/guest.wasm": "75b54ba65d044efb",
     "inference/engine/guest/guided.wasm": "3f11acfcd44989bb",
     "native/image/shared_memory_guest.py": "0254de4f4af911a6",
@@ -15,6 +17,7 @@ FILES = {
     "node/programs/pinned/scene.bin": "953a6aead3cb6296",
     "oracle/extract.z": "c699d4bb796c9562",
     "work/pool_guest.py": "eeee4f15e46aaa7c",
+    "work/carried/clock_guest.z": "52519d9bdb2ca5f2",
     "work/carried/script_guest.z": "4ec46d488e35d459",
     "work/carried/script_results_guest.z": "4770f0ece32c86ed",
     "work/carried/state_guest.py": "e0e1064ff5e52cdd",

@@ -1,7 +1,8 @@
-"""Trials cover every value, and find values of the wrong type, clocks and known seeds."""
+"""Trials cover every value, and find values of the wrong type and known seeds."""
 
 import json
 import textwrap
+import time
 
 import pytest
 from hypothesis import given
@@ -10,7 +11,6 @@ from hypothesis import strategies as st
 from noria.datasets.arguments import parse_choices
 from noria.datasets.readable import indented
 from noria.datasets.running import Outcome, read_folder
-from noria.datasets.scripts import reads_clock
 from noria.datasets.trials.doubts import (
     doubts_after_trying,
     doubts_before_asking,
@@ -76,15 +76,17 @@ def test_a_value_is_refused_unless_the_sample_shows_its_meaning(main, typed, exp
 
 
 @pytest.mark.long
-def test_noise_does_not_hide_a_value_of_the_wrong_type_and_the_clock_sets_the_flag(tmp_path):
+def test_noise_does_not_hide_a_value_of_the_wrong_type_and_the_clock_is_real(tmp_path):
     python_runtime()
     (tmp_path / "p.txt").write_text("65937")
     body = "import random, time as t\nreturn [(open('p.txt').read() == arguments['zip']) + random.random(), "
-    trials = TrialRunner(script(body + "t.time() > 9]"), read_folder(tmp_path), result_bytes=99, fuel=10**10)
+    trials = TrialRunner(
+        script(body + "t.time() // 100]"), read_folder(tmp_path), result_bytes=99, fuel=10**10
+    )
     [doubt] = doubts_after_trying(trials, ["zip=65937"])
     assert doubt.endswith("""write 'zip="65937"'""")
-    [warning] = trials.run({"zip": 65937}).warnings
-    assert "pass the date as an argument" in warning
+    outcome = trials.run({"zip": 65937})
+    assert (outcome.warnings, abs(json.loads(outcome.result)[1] * 100 - time.time()) < 600) == ((), True)
 
 
 @pytest.mark.parametrize(
@@ -100,41 +102,6 @@ def test_every_value_is_tried(sizes, count):
     questions = plan_trials(choices)
     assert len(questions) == count
     assert {name: sorted({each[name] for each in questions}) for name in choices} == choices
-
-
-DATED = [
-    "t = date.today(); return t.year - b.year - ((t.month, t.day) < (b.month, b.day))",
-    "import time as t; return t.time() - int(row['admitted'])",
-    "from time import time as clock; return clock()",
-    "clock = time.time; return clock() // 86400",
-    "from time import strftime as f; return f('%Y')",
-    "D = datetime.date; make = D.today; return make()",
-    "return born.today()",
-    "return getattr(date, 'today')()",
-    "return dt.datetime.utcnow().year",
-    "return np.datetime64('today')",
-    "return np.array(['today'], dtype='datetime64[D]')",
-    "from pandas import to_datetime as read; when = 'now'; return read(when)",
-    "return pd.to_datetime(table.born) < 'Today'",
-    "import sqlite3; return db.execute(\"SELECT julianday('now') - julianday(born) FROM t\")",
-    "import sqlite3; return db.execute('SELECT CURRENT_DATE')",
-]
-UNDATED = [
-    "start = time.time(); print(time.time() - start, datetime.now()); return 1",
-    "start = datetime.now(); return (datetime.now() - start).total_seconds()",
-    "today = date.fromisoformat(arguments['today']); return pd.to_datetime(today)",
-    "return row['smoker'] == 'now'",
-    "return {'today': pd.Timestamp(day), 'time': row.time()}",
-]
-
-
-@pytest.mark.parametrize("body", DATED + UNDATED)
-def test_a_reading_of_the_clock_is_found(body):
-    assert reads_clock(script(body), {"today": "2026-05-01"}) == (body in DATED)
-
-
-def test_a_value_can_name_the_present():
-    assert reads_clock(script("return pd.to_datetime(arguments['day'])"), {"day": "today"})
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -38,8 +39,10 @@ from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import Script, ScriptFunction
 from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
+from noria.functions.preludes.clock import may_read_clock, with_clock
 from noria.functions.preludes.file_setup import with_observers
 from noria.functions.preludes.shortcuts import script_with_shortcuts
+from noria.functions.zones import local_zone
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
@@ -48,6 +51,7 @@ from noria.primitives.types import Hash32
 from noria.primitives.voice import Once
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
 from noria.work.files.source import FolderSource
+from noria.work.guest.container import split
 from noria.work.units.ids import ProgramId
 
 RENAMED: Final = ".returned"
@@ -136,6 +140,7 @@ class UnitFolder:
         self.outside: OutsideNames | None = None
         self._lookups: Lookups | None = None
         self._script = script
+        self._reads_clock = False
         self._home = ""
         self._told = Once()
         self._output_dir: OutputFolder | None = None
@@ -212,6 +217,7 @@ class UnitFolder:
         """Return the function that the units call, in the script's place among the files."""
         assert self._script is not None
         called = script.function(name, self._home)
+        self._reads_clock = script.may_read_clock
         VersionReport(NATIVE_SCRIPTS).add(called.versions)
         lookups = self._lookups or ExecutorFiles(allowed=self.allowed).lookups
         is_placed = bool(self._home) and ELSEWHERE not in self._home
@@ -221,9 +227,11 @@ class UnitFolder:
         return called
 
     def observed(self, archive: bytes) -> bytes:
-        """Return a script's input with observers and shortcuts. The id of its line's record omits them."""
+        """Return a script's input with observers, shortcuts and the time. Its line's id omits them."""
         subjects = "files" if self.lookups and self.lookups.may_look else ""
-        return script_with_shortcuts(with_observers(archive, subjects) if subjects else archive)
+        reads_clock = self._reads_clock or may_read_clock(split(archive)[1])
+        archive = script_with_shortcuts(with_observers(archive, subjects) if subjects else archive)
+        return with_clock(archive, time.time_ns(), local_zone()) if reads_clock else archive
 
     def program(self, program: ProgramId) -> ProgramId:
         """Return what stands for the program in the id of a line's record."""

@@ -29,6 +29,7 @@ from noria.functions.capture.large.repeats import repeated_values
 from noria.functions.capture.pickling_hooks import guest_text
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
 from noria.functions.captured import Call, CapturedFunction
+from noria.functions.preludes.clock import RunClock, may_read_clock
 from noria.functions.preludes.gaps import watcher_of
 from noria.functions.preludes.observers import observed
 from noria.functions.preludes.patch_code import packed_modules
@@ -59,6 +60,8 @@ class PreparedFunction:
         The executor's runtime and packages.
     streams
         The executor's random streams; None leaves each call with the random numbers of its unit.
+    clock
+        The executor's clock; None gives the present time.
     pool_watch
         Checks the code of a `Pool`'s calls; None for any other calls.
     dropped
@@ -80,6 +83,7 @@ class PreparedFunction:
         choice: RuntimeChoice,
         streams: RandomStreams | None = None,
         *,
+        clock: RunClock | None = None,
         pool_watch: CodeWatch | None = None,
         dropped: DroppedGlobals | None = None,
         returns_prints: bool = False,
@@ -103,6 +107,8 @@ class PreparedFunction:
         own = own.replace(guest_text(), b"") if is_pool else own
         # Packages are compressed, so their code cannot be searched.
         self._draws = bool(choice.bundle) or may_draw(own)
+        self._clock = clock or RunClock()
+        self._reads_clock = bool(choice.bundle) or may_read_clock(own)
         objects = self._captured.objects if streams and self._draws else []
         self._states_of = streams.state_finder(own, objects) if streams else generator_states
         self._generators = self._states_of(objects)
@@ -242,13 +248,15 @@ class PreparedFunction:
         self._choice.versions.add(call.unsent.versions)
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
+        reads_clock = self._reads_clock or may_read_clock(call.pieces[-1])
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
         subjects = watcher.subjects(call)
         if self._returns_prints:
             call = returning_prints(call, is_batch=self._is_batch)
             # That observer would lead ``sys.__stdout__`` to the log.
             subjects -= {"prints"}
-        return with_shortcuts(observed(call, subjects))
+        call = with_shortcuts(observed(call, subjects))
+        return self._clock.for_call(call) if reads_clock else call
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""

@@ -171,7 +171,7 @@ class LocalExecutor(Executor):
             trust_results=trust_results,
             returns_prints=logs == STDOUT,
         )
-        run = run_of(resume, changed, sandbox.files, sandbox.streams)
+        run = run_of(resume, changed, sandbox.files, sandbox.streams, clock=sandbox.clock)
         self._backend = LocalBackend(
             sandbox,
             workers,

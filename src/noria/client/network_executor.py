@@ -294,7 +294,7 @@ class Executor(BudgetFirst, futures.Executor):
         if setup.env and settings.public:
             raise InvalidOption("env", PUBLIC_ENV)
         settings = replace(settings, linger_seconds=linger_of(linger, settings), max_workers=max_workers)
-        run = run_of(resume, changed, sandbox.files, sandbox.streams, settings.choice)
+        run = run_of(resume, changed, sandbox.files, sandbox.streams, settings.choice, clock=sandbox.clock)
         self._runtime = runtime
         self._sandbox = sandbox
         self._job = VerifiedJob(settings, console, sandbox.files, sandbox.choice.versions.lines)

@@ -6,6 +6,7 @@ import json
 import secrets
 import tempfile
 import threading
+import time
 import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -20,11 +21,12 @@ from noria.client.files.inputs.snapshot import Snapshot, hash_trees
 from noria.client.files.outside import OutsideNames
 from noria.client.network_executor import Executor
 from noria.client.random_streams import RandomStreams
+from noria.datasets.arguments import canonical
 from noria.datasets.errors import DataError
-from noria.datasets.scripts import BadScript, reads_clock
-from noria.functions.capture.analysis.warnings import Risk
+from noria.datasets.scripts import BadScript
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import ScriptError, read_script
+from noria.functions.preludes.clock import may_read_clock, with_clock
 from noria.functions.preludes.file_setup import with_file_setup
 from noria.functions.results.decode import has_raised
 from noria.functions.results.notices import split_notices
@@ -122,11 +124,13 @@ def run_script(
     fuel: int,
     enclaves: Enclaves | None = None,
     draws_as: Mapping[str, Any] | None = None,
+    start: int | None = None,
 ) -> Outcome:
     """Call ``main`` of an approvable script once, in this machine's sandbox or in `enclaves`.
 
     Equal scripts and arguments draw equal random numbers from one folder, wherever they run. With
-    `draws_as`, the run gets the numbers of those arguments.
+    `draws_as`, the run gets the numbers of those arguments. Its clock is in UTC, and begins now or at
+    `start` nanoseconds since 1970.
 
     Raises
     ------
@@ -136,6 +140,8 @@ def run_script(
         If the script did not run to its end, for a reason other than its own.
     """
     runtime, archive, notices = _prepare(script, arguments, source, draws_as)
+    if may_read_clock(script + canonical(arguments).encode()):
+        archive = with_clock(archive, start or time.time_ns())
     conclude = partial(_conclude, result_bytes, notices)
     if enclaves is not None:
         return _run_in_enclaves(runtime, archive, source, fuel, conclude, enclaves)
@@ -167,8 +173,6 @@ def _prepare(
             raise BadScript(str(error)) from None
         call = main.call((), dict(sorted(arguments.items())))
         drawing = call if draws_as is None else main.call((), dict(sorted(draws_as.items())))
-        if reads_clock(script, arguments):
-            Risk.DATE.warn(path.name)
     # The folder's id is secret, so a researcher cannot compute a script's random numbers and subtract its
     # noise.
     key = RandomStreams(int.from_bytes(source.folder.id)).key(main.part + drawing, 0)

@@ -7,16 +7,14 @@ import codecs
 import io
 import re
 import tokenize
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import regex
 
-from noria.datasets.arguments import canonical
 from noria.datasets.errors import DataError
 from noria.datasets.wording import COMMAND, Wording
-from noria.functions.capture.analysis.clocks import reads_date_of_records
 from noria.primitives.decoding import UndecodableText, decode_text
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
@@ -89,11 +87,6 @@ def check_arguments(script: bytes, names: Collection[str], wording: Wording = CO
     if missing := [name for name in required if name not in names]:
         advice = wording.argument % missing[0]
         raise BadScript(f"main({', '.join(known)}) needs a value for {missing[0]!r}: add {advice}")
-
-
-def reads_clock(script: bytes, arguments: Mapping[str, Any]) -> bool:
-    """Return whether the date or time may reach the result of an approvable script with these values."""
-    return reads_date_of_records(parse_quietly(script), canonical([*arguments.values()]))
 
 
 def _check_text(text: str) -> None:

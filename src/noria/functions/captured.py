@@ -28,7 +28,7 @@ from noria.functions.capture.analysis.edits import PASSES_POSITIONS
 from noria.functions.capture.analysis.positions import SOURCES
 from noria.functions.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
 from noria.functions.capture.classes.methods import or_without_methods
-from noria.functions.capture.data_warnings import warn_of_data, warn_of_moments
+from noria.functions.capture.data_warnings import warn_of_data
 from noria.functions.capture.data_writer import CyclicValue, shared_within
 from noria.functions.capture.graph import ABSENT, FunctionCapture, WalkHints
 from noria.functions.capture.large.refusals import is_too_long, name_native_tier
@@ -350,8 +350,6 @@ class CapturedFunction:
         last, last_graph = self._arguments((calls[-1], {}), options, buffers)
         if graph.steps or last_graph.steps:
             return None
-        for call in calls if "time" in graph.used_names else ():
-            warn_of_moments(graph, (call, {}))
         return self._science_loop(buffers, columns, last, fuel, [graph, last_graph])
 
     def _science_loop(
@@ -493,7 +491,6 @@ class CapturedFunction:
                 raise _too_large(error) from None
             raise
         warn_of_data(self.name, self._graph, graph, data)
-        warn_of_moments(graph, arguments)
         return archive.pack_arguments(tuple(graph.steps), data), graph
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""The time zones of dateutil and pytz, on their way into the sandbox and back.
+"""The local time zone, and those of dateutil and pytz, on their way into the sandbox and back.
 
 A zone's own pickle names files and private modules, which the other side may lack.
 """
@@ -9,9 +9,12 @@ import datetime
 import importlib
 import os
 import re
+import time
 import zoneinfo
 from contextlib import suppress
-from typing import Any, Final
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 from noria.primitives.voice import warn
 from noria.work.guest.kinds import UnencodableValue
@@ -22,6 +25,41 @@ NAME: Final = re.compile(r"\w[\w+/-]{0,63}")
 ZONE_FOLDER: Final = re.compile(r"zoneinfo(?:\.default)?/")
 """Precedes a zone's name in the path of its file. macOS has both forms."""
 FIELDS: Final = ("year", "month", "day", "hour", "minute", "second", "microsecond", "tzinfo", "fold")
+RULES_BYTES_MAX: Final = 1 << 16
+"""The largest files of the database have about 4 KiB."""
+
+
+class LocalZone(NamedTuple):
+    """A zone's name and its file. A name such as ``EST5`` holds its rules itself, and has no file."""
+
+    name: str
+    rules: bytes
+
+
+UTC_ZONE: Final = LocalZone("", b"")
+
+
+def zone_label() -> str:
+    """Return the local time zone's names and its offset in winter; nothing for UTC."""
+    if time.tzname == ("UTC", "UTC") and not time.timezone:
+        return ""
+    return f"{'/'.join(dict.fromkeys(time.tzname))} (UTC{-time.timezone / 3600:+g})"
+
+
+def local_zone() -> LocalZone:
+    """Return this process's time zone."""
+    return _zone_of(os.environ.get("TZ", "/etc/localtime").removeprefix(":")) if zone_label() else UTC_ZONE
+
+
+@lru_cache(maxsize=1)
+def _zone_of(setting: str) -> LocalZone:
+    path = Path(os.environ.get("TZDIR", "/usr/share/zoneinfo"), setting)
+    with suppress(OSError), path.open("rb") as file:
+        rules = file.read(RULES_BYTES_MAX)
+        if rules.startswith(b"TZif"):
+            _, is_named, name = str(path.resolve()).rpartition("/zoneinfo/")
+            return LocalZone(name if is_named else "local", rules)
+    return LocalZone(setting, b"")
 
 
 def standard_zone(zone: Any) -> zoneinfo.ZoneInfo | None:

@@ -11,6 +11,7 @@ from fractions import Fraction
 from typing import Any, Final, Protocol
 
 from noria.functions.capture import values
+from noria.functions.preludes.clock import may_read_clock
 from noria.market.requester.errors import plain_text
 from noria.oracle import extract
 from noria.oracle.computations.units import compute
@@ -99,7 +100,7 @@ async def observe(
 ) -> Reading:
     """Fetch the pages of the round at `time`, in Unix seconds, and compute the value.
 
-    Bad arguments, pages and functions give a reading with an error. A computation ignores the time.
+    Bad arguments, pages and functions give a reading with an error.
     The pages are evaluated inside `turn`, which is entered only once they have arrived. A gateway is told
     the `request` that the round belongs to. A page that lacks the `freshness` counts as not fetched.
 
@@ -110,7 +111,7 @@ async def observe(
         site has asked it to pause.
     """
     if source.computation is not None:
-        return await observe_computation(source, args, sandbox)
+        return await observe_computation(source, args, sandbox, time)
 
     async def attempt(url: str, rule: PageRule) -> Page | FetchError:
         headers = page_headers(source, rule, request)
@@ -129,7 +130,9 @@ async def observe(
         stale = freshness.stale_pages(source, _pages_among(replies), time) if freshness else {}
         for index, sign in stale.items():
             replies[index] = FetchError("stale", f"it is stale: {sign}")
-        reading = await _evaluate(Record(source, args, time, _pages_among(replies)), replies, sandbox)
+        has_clock = source.function is not None and may_read_clock(source.code.encode())
+        record = Record(source, args, time, _pages_among(replies), has_clock)
+        reading = await _evaluate(record, replies, sandbox)
     for reply in replies:
         if reading.error and isinstance(reply, FetchError) and reply.rule in LOCAL_RULES:
             raise CannotObserve(str(reply))
@@ -140,10 +143,12 @@ def _pages_among(replies: Sequence[Page | FetchError | None]) -> tuple[Page | No
     return tuple(reply if isinstance(reply, Page) else None for reply in replies)
 
 
-async def observe_computation(source: SourceDocument, args: bytes, sandbox: FunctionSandbox) -> Reading:
-    """Run a source without pages, or raise `CannotObserve`."""
+async def observe_computation(
+    source: SourceDocument, args: bytes, sandbox: FunctionSandbox, time: int | None
+) -> Reading:
+    """Run a source without pages, or raise `CannotObserve`. Without `time`, the date is 2026-01-01."""
     assert source.computation is not None
-    result = await compute(source.computation, args, source.terms.fuel, sandbox)
+    result = await compute(source.computation, args, source.terms.fuel, sandbox, time)
     if isinstance(result.value, bytes):
         return Reading(None, result.value, None, result.record, (), fuel=result.fuel)
     detail = plain_text(result.detail, 1000)

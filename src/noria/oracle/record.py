@@ -6,13 +6,14 @@ bytes depend on nothing but its fields. Neither the host's Python nor function c
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
 from noria.functions.capture import archive, values
 from noria.functions.capture.recipes import StepRef, encode_with_refs
+from noria.functions.preludes.clock import function_with_clock, with_clock
 from noria.oracle import trusted_json
 from noria.oracle.fetching.page import CONTENT_BYTES_MAX, EVIDENCE_BYTES_MAX, Page
 from noria.oracle.sources.document import InvalidArguments, InvalidSource, SourceDocument, parse_source
@@ -36,18 +37,23 @@ class InvalidRecord(Error, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """What a reporter saw in the round at `time`. A page that it could not fetch is None."""
+    """What a reporter saw in the round at `time`. A page that it could not fetch is None.
+
+    With `has_clock`, the function's clock starts at `time`. No record up to release 0.8.0 has that.
+    """
 
     source: SourceDocument
     args: bytes
     time: int
     pages: tuple[Page | None, ...]
+    has_clock: bool = False
 
     def encode(self) -> bytes:
         """Return the unit's input: the call of `noria.oracle.extract.run`."""
         call = (self.source.data, self.args, self.time, self._recorded_pages(), self._plan())
         program = _function_part(is_trusted=any(page and page.is_trusted for page in self.pages))
-        return archive.join(program, archive.pack_arguments((), values.encode((call, {}))))
+        data = archive.join(program, archive.pack_arguments((), values.encode((call, {}))))
+        return with_clock(data, self.time * 10**9) if self.has_clock else data
 
     def _recorded_pages(self) -> tuple[RecordedPage | None, ...]:
         """Return the pages as the unit receives them."""
@@ -84,9 +90,10 @@ def decode_record(data: bytes) -> Record:
         raise InvalidRecord(f"the record has {len(data):,} bytes, but the limit is {RECORD_BYTES_MAX:,}")
     try:
         parts = archive.parse(data)
-        if parts.function != _function_part(is_trusted=False):
+        plain = _function_part(is_trusted=False)
+        if parts.function not in (plain, function_with_clock(plain)[0]):
             raise InvalidRecord("the record contains an unknown program: it is forged, or of a newer release")
-        record = _record(values.decode(parts.call))
+        record = replace(_record(values.decode(parts.call)), has_clock=parts.function != plain)
     except (archive.MalformedArchive, values.MalformedValue):
         raise InvalidRecord("the record is malformed") from None
     except InvalidSource as error:

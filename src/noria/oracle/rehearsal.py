@@ -85,7 +85,7 @@ class Rehearsal:
         """
         if source.computation is not None:
             async with self._turn:
-                return RehearsedRound(await observe_computation(source, args, self._sandbox))
+                return RehearsedRound(await observe_computation(source, args, self._sandbox, time))
         first = await self._observe(source, args, time, request, self._first)
         if first.error is not None:
             return RehearsedRound(first)

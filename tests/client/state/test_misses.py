@@ -1,12 +1,10 @@
 """State that stays behind is named by a warning or an error."""
 
-import time
 import warnings
 
 import pytest
 
 from noria import CannotTravel, LocalExecutor, SandboxWarning
-from noria.functions.capture.scripts import read_script
 from noria.functions.capture.state.survey import CaptureOptions
 from noria.functions.captured import capture
 from noria.functions.results.misses import UnsentState
@@ -143,85 +141,6 @@ def test_a_miners_nonsense_is_ignored(word):
     with warnings.catch_warnings(record=True) as caught:
         UnsentState().listener(Allowed())(f"missed: {word} variable:PATH attribute:os.sep")
     assert caught == []
-
-
-CLOCKS = """
-import dataclasses, datetime, logging, time
-from datetime import date, datetime as moment
-START, now = time.time(), moment.now
-@dataclasses.dataclass
-class Row:
-    created: moment = dataclasses.field(default_factory=moment.now)
-row = Row()
-def call(born):
-    {}
-"""
-DATED = [
-    "return date.today().year - born",
-    "return moment.now() - born",
-    "today = datetime.datetime.utcnow(); return born < today",
-    "return time.strftime('%Y')",
-    "return time.localtime().tm_year",
-    "seconds = time.time(); return moment.fromtimestamp(seconds, datetime.UTC)",
-    "return time.time() - born.timestamp()",
-    "return time.time() - START",
-    "return now()",
-    "day = date.today(); return day.year - born.year - ((day.month, day.day) < (born.month, born.day))",
-    "import time as clock; return clock.localtime().tm_year",
-    "return time.localtime()[0] - born",
-    "return Row()",
-    "return born.Timestamp('now')",
-]
-UNDATED = [
-    "start = time.time(); return time.time() - start",
-    "start = time.perf_counter(); return time.perf_counter() - start",
-    "start = moment.now(); return (moment.now() - start).total_seconds()",
-    "start = moment.now().replace(microsecond=0); return moment.now().replace(microsecond=0) - start",
-    "start = 1000 * moment.now().timestamp(); return 1000 * moment.now().timestamp() - start",
-    "laps = [moment.now()]; return moment.now() - laps[0]",
-    "start = time.time(); return {'at': time.time(), 'ms': round(1000 * (time.time() - start))}",
-    "end = time.time() + 1\n    while time.time() < end: pass",
-    "print(f'{moment.now():%H:%M} began'); logging.info('%s', time.strftime('%X'))",
-    "return time.gmtime(born), time.strftime('%Y', born), born.now, born.today()",
-    "return row.created",
-]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("body", DATED + UNDATED)
-def test_only_the_clocks_absolute_value_warns(body, load):
-    study = load(CLOCKS.format(body))
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        capture(study.call)
-    assert ["today's date" in str(one.message) for one in caught] == [True] * (body in DATED)
-
-
-def test_seconds_warn_beside_an_argument_that_is_a_moment(load):
-    captured = capture(load(CLOCKS.format("return time.time() - born['at']")).call)
-    captured.call(({"at": 3.5},))
-    with pytest.warns(SandboxWarning, match="today's date"):
-        captured.call(({"at": 1.7e9},))
-
-
-def test_a_script_that_reads_the_date_warns(tmp_path):
-    (tmp_path / "age.py").write_text("from datetime import date as day\ndef main(): return day.today().year")
-    with pytest.warns(SandboxWarning, match="today's date"):
-        read_script(tmp_path / "age.py")
-
-
-def test_local_time_warns_only_outside_utc(load, monkeypatch):
-    study = load("import datetime\ndef call(seconds): return datetime.datetime.fromtimestamp(seconds)")
-    try:
-        with monkeypatch.context() as patch:
-            patch.setenv("TZ", "UTC")
-            time.tzset()
-            capture(study.call)
-            patch.setenv("TZ", "EET-2")
-            time.tzset()
-            with pytest.warns(SandboxWarning, match="time zone is UTC"):
-                capture(study.call)
-    finally:
-        time.tzset()
 
 
 def test_a_namesake_does_not_bring_a_librarys_text(load):

@@ -3,10 +3,7 @@
 import array
 import builtins
 import hashlib
-import os
-import random
 import struct
-import time
 from functools import partial
 
 import numpy as np
@@ -83,42 +80,6 @@ def test_other_texts_are_quiet(recwarn):
     capture(lambda text: eval(text)).call(("time,hash,row_hash(1)",))
     capture(lambda text: open(text + "hash(1)")).call(("hash(0.5)",))  # noqa: SIM115, PTH123
     assert list(recwarn) == []
-
-
-def through_variables():
-    micros = time.time() * 1e6
-    seed = int(micros) % 2**32
-    return random.Random(seed).random()
-
-
-def timed(seed):
-    began = time.time()
-    random.seed(seed)
-    return random.random(), time.time() - began
-
-
-@pytest.mark.parametrize(
-    "function",
-    [
-        through_variables,
-        lambda: random.seed(os.getpid()),
-        lambda table: table.sample(random_state=time.time_ns()),
-    ],
-)
-def test_a_function_with_such_a_seed_causes_a_warning(function):
-    with pytest.warns(SandboxWarning, match="a seed from the clock"):
-        capture(function)
-
-
-def test_a_clock_beside_a_seed_is_quiet(recwarn):
-    capture(timed)
-    assert list(recwarn) == []
-
-
-def test_a_script_with_such_a_seed_causes_a_warning(tmp_path):
-    (script := tmp_path / "trial.py").write_text("import random, time\nrandom.seed(time.time())\n")
-    with pytest.warns(SandboxWarning, match=r"used by trial\.py"):
-        read_script(script)
 
 
 @pytest.mark.parametrize(

@@ -24,18 +24,6 @@ def hours():
     return [time.localtime(stamp).tm_hour for stamp in (1_700_003_000, 1_690_000_000)]
 
 
-@pytest.fixture
-def move_to():
-    with pytest.MonkeyPatch.context() as patch:
-
-        def move_to(zone):
-            patch.setenv("TZ", zone)
-            time.tzset()
-
-        yield move_to
-    time.tzset()
-
-
 @pytest.mark.long
 @pytest.mark.skipif(not Path(BERLIN).exists(), reason="the system has no time zones")
 def test_a_warm_jail_follows_names_rules_and_files_that_it_lacks(run, move_to, tmp_path):  # noqa: F811

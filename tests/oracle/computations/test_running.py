@@ -58,12 +58,15 @@ async def test_a_misbehaving_function_gives_a_fixed_reason(tmp_path, sandbox, bo
     assert (await run(source, b"", sandbox)).error == reason.encode()
 
 
-async def test_clocks_and_random_numbers_are_the_same_in_every_run(tmp_path, sandbox):
-    code = "import random, time\ndef f(data): return data + f'{random.random()} {time.time()}'.encode()"
-    for source in (function(tmp_path, code), module(tmp_path, DRAW)):
-        first, second = [await run(source, b"\xff\0", sandbox, time) for time in (1, 2)]
+async def test_clocks_and_random_numbers_depend_only_on_the_request(tmp_path, sandbox):
+    code = "import random, time\ndef f(data): return f'{time.time():.0f} {random.random()}'.encode()"
+    for source in (module(tmp_path, DRAW), function(tmp_path, code)):
+        first, second = [await run(source, b"\xff\0", sandbox, 1_800_000_000) for _ in range(2)]
         assert first == second
         assert len(first.text) >= 16
+    assert first.text.split()[0] == b"1800000000"
+    reporter = Computations(sandbox, [pinned("python").program_id], ())
+    assert [(await reporter.observe(source, b"", time)).text[:2] for time in (1, 2)] == [b"1 ", b"2 "]
 
 
 @pytest.mark.long

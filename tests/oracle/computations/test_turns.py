@@ -9,7 +9,7 @@ from tests.work.modules import ECHO, ENDLESS
 
 
 async def test_a_flood_for_one_source_delays_another_by_one_run(tmp_path, monkeypatch):
-    async def run_noted(source, data, sandbox):
+    async def run_noted(source, data, sandbox, time):
         order.append(data)
         await asyncio.sleep(0)
 

@@ -308,7 +308,7 @@ async def test_a_function_that_burns_its_fuel_slowly_is_stopped_and_the_next_one
 )
 @virtual
 async def test_55_sources_that_compile_slowly_stop_other_computations(monkeypatch, sources, seconds, is_run):
-    async def run(source, data, sandbox):
+    async def run(source, data, sandbox, time):
         await asyncio.sleep(0.1 if source.name == b"sound" else seconds)
 
     monkeypatch.setattr(reporting, "observe_computation", run)

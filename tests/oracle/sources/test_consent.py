@@ -11,7 +11,6 @@ from noria import Source
 from noria.cli.oracle.loading import load_source
 from noria.oracle.client.source import SourceWarning
 from noria.oracle.sources.checks import averaged
-from noria.oracle.sources.clock import frozen_clock
 from noria.oracle.sources.document import InvalidSource
 from noria.oracle.sources.trial import exposed_secrets, outside_calls
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
@@ -91,55 +90,10 @@ def test_an_id_is_averaged_with_decimals_too(key, count, warnings):
     assert len(averaged(source, observed(source, *[{key: 133604}] * count))) == warnings
 
 
-def guard_with_clock(pages):
-    assert time.time() - pages[0].json()["updated"] < 600
-    return time.gmtime().tm_year * 1000 + time.gmtime().tm_yday
-
-
-def guard_with_time(pages, time):
-    assert time - pages[0].json()["updated"] < 600
-    return 5
-
-
-@pytest.mark.long
-def test_a_guard_with_the_clock_brings_a_warning(oracle, site):
-    python_runtime()
-    Source(site.url("/match"), function=guard_with_clock).save("clock.json")
-    Source(site.url("/match"), function=guard_with_time).save("time.json")
-    tried = oracle("try", "clock.json")
-    assert (tried.returncode, "parameter `time`" in tried.stderr) == (1, True)
-    assert "2,026,001" in tried.stdout
-    assert "--accept clock" not in oracle("try", "time.json").stderr
-
-
-@pytest.mark.parametrize(
-    ("code", "warns"),
-    [
-        ("import time\ndef f(p): return time.time() - p[0].date < 60", True),
-        ("from time import time as now\ndef old(t): return now() > t\ndef f(p): return old(1)", True),
-        ("import datetime\nDAY = datetime.date.today()\ndef f(p): return str(DAY)", True),
-        ("import time\ndef f(p):\n if p[0].date < time.time() - 60: raise ValueError\n return 1", True),
-        ("from datetime import time\ndef f(p): return p[0].date > time(9, 30).hour", False),
-        ("from datetime import datetime\ndef f(p, time): return datetime.fromtimestamp(time).day", False),
-        ("import time\ndef f(p): return time.strftime('%Y', time.gmtime(p[0].date))", False),
-        (
-            "import time\ndef f(p): return 1\ndef main(): f(time.time())\nif __name__ == '__main__': main()",
-            False,
-        ),
-        ("def f(p): return " + "1 + " * 3_000 + "1", False),
-        ("def f(", False),
-    ],
-    ids=range(10),
-)
-def test_only_a_clock_that_reaches_the_result_counts(code, warns):
-    assert len(frozen_clock(with_function(code))) == warns
-
-
 def test_a_computation_is_checked_too(tmp_path):
     code = "import datetime\ndef f(api_key: str, key: str) -> int: return datetime.date.today().day"
     (tmp_path / "age.py").write_text(code)
     source = load_source(f"{tmp_path}/age.py:f")
-    assert "block.timestamp" in frozen_clock(source)[0]
     assert [each.partition(" looks")[0] for each in exposed_secrets(source)] == ["the argument api_key"]
 
 

@@ -14,6 +14,7 @@ from noria.oracle.fetching.page import FetchError
 from noria.oracle.observation import error_value, text_value
 from noria.oracle.observer import replay, unit_result
 from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox, SandboxUnavailable
+from noria.oracle.record import InvalidRecord, Record, decode_record
 from noria.oracle.sources.checks import explain_error
 from noria.oracle.terms import FUEL_MAX
 from noria.work.runtimes import installed
@@ -195,6 +196,20 @@ def test_a_function_gets_pages_arguments_and_the_time(sandbox):
     assert (
         observed(source, DOWN, DOWN, args=b"city=a", sandbox=sandbox).error.decode() == extract.TOO_FEW_PAGES
     )
+
+
+def test_a_functions_clock_shows_the_rounds_time_and_older_records_still_run(sandbox):
+    source = with_function("from time import time\ndef f(pages): return f'{time():.0f}'", **TEXT)
+    reading = observed(source, 1, sandbox=sandbox)
+    assert reading.text == b"%d" % NOW
+    assert asyncio.run(replay(reading.record, source, b"", NOW, sandbox)) == reading
+    older = Record(source, b"", NOW, reading.pages).encode()
+    assert asyncio.run(replay(older, source, b"", NOW, sandbox)).text == b"1767225600"
+    moved = reading.record.replace(
+        values.encode((NOW * 10**9, "", b"")), values.encode((NOW * 10**9 + 1, "", b""))
+    )
+    with pytest.raises(InvalidRecord):
+        decode_record(moved)
 
 
 def test_a_function_sees_exact_decimals(sandbox):

@@ -15,6 +15,7 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.client.survey import CodeWatch
 from noria.functions.capture.large.file_writer import VALUES_BYTES_MAX
 from noria.functions.preludes.call_setup import CallSetup
+from noria.functions.preludes.clock import RunClock
 from noria.work.runtimes import Runtime
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
@@ -30,6 +31,7 @@ class SandboxCalls:
     returns_prints: bool = False
     pool_watch: CodeWatch | None = None
     dropped: DroppedGlobals = field(default_factory=DroppedGlobals)
+    clock: RunClock = field(default_factory=RunClock)
 
     @classmethod
     def from_options(
@@ -65,6 +67,7 @@ class SandboxCalls:
             fn,
             self.choice,
             streams=self.streams,
+            clock=self.clock,
             pool_watch=self.pool_watch,
             dropped=self.dropped,
             returns_prints=self.returns_prints,

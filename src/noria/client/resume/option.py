@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from noria.client.files.executor_files import AnyPath, ExecutorFiles
     from noria.client.random_streams import RandomStreams
     from noria.client.resume.run import ResumeSession
+    from noria.functions.preludes.clock import RunClock
     from noria.market.requester.verification.policy import VerificationPolicy
 
 Changed: TypeAlias = Literal["rerun", "keep"] | None
@@ -22,6 +23,8 @@ def run_of(
     files: ExecutorFiles,
     streams: RandomStreams,
     policy: VerificationPolicy | None = None,
+    *,
+    clock: RunClock | None = None,
 ) -> ResumeSession | None:
     """Validate the options and lock the folder, if any. Raise `InvalidOption` or `ResumeError`."""
     if resume is None and changed is None:
@@ -45,4 +48,7 @@ def run_of(
         files.places.protected.add(resume)
     from noria.client.resume.run import ResumeSession
 
-    return ResumeSession(resume, changed, files, streams, policy)
+    run = ResumeSession(resume, changed, files, streams, policy)
+    if clock is not None:
+        clock.continue_from(run.folder.fact)
+    return run

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from noria.datasets.arguments import named_texts, split_choices
-from noria.datasets.scripts import reads_clock
 from noria.datasets.trials.readings import describe_rewriting, find_doubts
 from noria.datasets.trials.runs import TrialRunner
 from noria.datasets.trials.spellings import ArgumentSpelling
-from noria.functions.capture.analysis.warnings import SEED_OPTIONS, SEEDERS, Risk, callee, name_of
+from noria.functions.capture.analysis.warnings import SEEDERS, callee, name_of
 from noria.functions.capture.versions import compare_sources, version_warnings
 from noria.primitives.decoding import decode_text
 from noria.primitives.syntax import parse_quietly
+
+SEED_OPTIONS: Final = frozenset({"seed", "random_state", "rng"})
 
 
 def read_lists(texts: Iterable[str]) -> dict[str, list[ArgumentSpelling]]:
@@ -26,8 +28,6 @@ def doubts_before_asking(script: bytes, texts: Iterable[str]) -> list[str]:
     spellings = _read_arguments(texts)
     doubts = [describe_rewriting(name, each) for name, each in spellings.items() if each.is_rewritten]
     doubts += _commas(spellings)
-    if reads_clock(script, {name: each.value for name, each in spellings.items()}):
-        doubts.append(Risk.DATE.value)
     return doubts + version_doubts(script)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -22,6 +23,8 @@ class TrialRunner:
         self._sample = sample
         self._result_bytes = result_bytes
         self._fuel = fuel
+        self._start = time.time_ns()
+        """All runs get one time, so that only their arguments make them differ."""
         self._outcomes: dict[str, Outcome] = {}
 
     def run(self, arguments: Mapping[str, Any]) -> Outcome:
@@ -44,4 +47,5 @@ class TrialRunner:
             result_bytes=result_bytes,
             fuel=self._fuel,
             draws_as=draws_as,
+            start=self._start,
         )

@@ -3,22 +3,15 @@
 from __future__ import annotations
 
 import builtins
-import datetime
-import re
-import time
-from functools import lru_cache
-from itertools import islice
 from types import BuiltinMethodType, FunctionType
-from typing import Any, Final
+from typing import Final
 
-from noria.functions.capture.analysis import clocks
 from noria.functions.capture.analysis.edits import has_other_order, ordered_names, orders_data
 from noria.functions.capture.analysis.warnings import EVALUATORS, Risk, has_hash
 from noria.functions.capture.dependencies import is_users
 from noria.functions.capture.graph import FunctionCapture
 from noria.functions.capture.source import FunctionSource, function_source
 from noria.functions.capture.state.survey import SentFunction
-from noria.primitives.syntax import parse_quietly
 from noria.work.guest import container
 
 BUILT_IN: Final = {id(one): one for one in vars(builtins).values() if type(one) is BuiltinMethodType}
@@ -37,8 +30,6 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         ]
 
     for source in walk.sources[len(function.sources) if walk is not function else 0 :]:
-        if source.is_users and not clocks.NAMES.isdisjoint(source.uses.all_names):
-            _warn_of_clocks(source)
         if source.is_users and walk.seen.sets and _orders_texts(source):
             Risk.TEXT_ORDER.warn(source.label)
     # An interpreter of formulas has `hash` in its table of built-in functions. Only a formula would call it.
@@ -49,9 +40,6 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         and (walk is function or id(hash) not in function.numbers)
     ):
         Risk.HASH.warn(name)
-    for value in walk.kept[len(function.kept) if walk is not function else 0 :]:
-        if type(value) is BuiltinMethodType and value.__name__ in clocks.PRESENT and _is_called(value, walk):
-            Risk.DATE.warn(name)
     values = (step[-1] for step in walk.steps if step[0] in (container.GLOBAL, container.FILL))
     if any(map(has_hash, (data, *values))) and (
         is_interpreter
@@ -64,15 +52,6 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         Risk.SET_ORDER.warn(name)
 
 
-def warn_of_moments(walk: FunctionCapture, arguments: object) -> None:
-    """Warn if code compares `time.time()` with something, and a call's arguments hold seconds since 1970."""
-    for source in walk.sources:
-        if source.is_users and "time" in source.uses.all_names and _has_moment(arguments, depth=4):
-            everything = frozenset(re.findall(r"\w+", source.text))
-            if Risk.DATE in _clock_risks(source.text, frozenset(), everything, time.tzname):
-                Risk.DATE.warn(source.label)
-
-
 def _orders_texts(source: SentFunction) -> bool:
     """Whether a function turns a global set of strings into a sequence, whose order varies by process."""
     values = ((name, source.names.get(name)) for name in source.uses.names)
@@ -82,39 +61,3 @@ def _orders_texts(source: SentFunction) -> bool:
         if (type(one) is set or type(one) is frozenset) and len(one) > 1 and type(next(iter(one))) is str
     }
     return bool(sets and sets & ordered_names(source.text))
-
-
-def _has_moment(value: Any, depth: int = 0) -> bool:
-    if depth and type(value) in (list, tuple, dict):
-        items = islice(value.values() if type(value) is dict else value, 16)
-        return any(_has_moment(item, depth - 1) for item in items)
-    return type(value) in (int, float) and clocks.EPOCH_SECONDS_MIN <= value < 1 << 31
-
-
-def _warn_of_clocks(source: SentFunction) -> None:
-    values = [(name, source.names.get(name)) for name in source.uses.names]
-    classes = frozenset(name for name, one in values if type(one) is type and issubclass(one, datetime.date))
-    moments = frozenset(name for name, one in values if _has_moment(one, depth=2))
-    for risk in _clock_risks(source.text, classes, moments, time.tzname):
-        risk.warn(source.label)
-
-
-@lru_cache(maxsize=1024)
-def _clock_risks(text: str, classes: frozenset[str], moments: frozenset[str], zone: object) -> list[Risk]:
-    tree = parse_quietly(text)
-    if clocks.reads_date(tree, classes, moments):
-        return [Risk.DATE]
-    return [Risk.LOCAL_ZONE] if clocks.uses_local_zone(tree) else []
-
-
-def _is_called(method: BuiltinMethodType, walk: FunctionCapture) -> bool:
-    """Whether code may call a clock that is a variable's value, or the factory of a dataclass's field."""
-    if not (isinstance(method.__self__, type) and issubclass(method.__self__, datetime.date)):
-        return False
-    owners = {
-        kind.__name__
-        for kind in walk.classes.values()
-        for field in getattr(kind, "__dataclass_fields__", {}).values()
-        if field.default_factory is method
-    }
-    return not owners or not owners.isdisjoint(walk.used_names)

@@ -20,13 +20,13 @@ from typing import Final
 
 from noria.functions.capture import archive
 from noria.functions.capture.analysis import edits
-from noria.functions.capture.analysis.clocks import reads_date
 from noria.functions.capture.analysis.warnings import SEEDERS, Risk, has_hash, risks_of
 from noria.functions.capture.origins import SCIENCE_RUNTIME, science_packages
 from noria.functions.capture.recipes import StepRef, encode_with_refs
 from noria.functions.capture.versions import VersionPair, compare_sources
 from noria.functions.preludes import extension
 from noria.functions.preludes.bytecode import assigning, executing, module_steps, storing, stub
+from noria.functions.preludes.clock import may_read_clock
 from noria.functions.preludes.patch_code import patch_steps
 from noria.functions.preludes.results_text import results_text
 from noria.functions.preludes.streams import KeyWriter, may_draw
@@ -86,6 +86,11 @@ class Script:
     runtime: str = "python"
     seeding: str = ""
     libraries: tuple[str, ...] = ()
+
+    @property
+    def may_read_clock(self) -> bool:
+        """Whether its units need the real time."""
+        return any(may_read_clock(text.encode(errors="replace")) for _, text in self.sources.values())
 
     def function(self, name: str, home: str = "", *, allows_nan: bool = False) -> ScriptFunction:
         """Select the top-level function that units call. `home` precedes each module's ``__file__``.
@@ -299,8 +304,6 @@ def _parse(file: Path, shown: str, limit: int) -> tuple[str, ast.Module]:
         raise ScriptError(f"{shown} is not Python source: {reason}") from None
     for risk in risks_of(tree):
         risk.warn(shown)
-    if reads_date(tree):
-        Risk.DATE.warn(shown)
     return text, tree
 
 

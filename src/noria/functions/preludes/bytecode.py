@@ -16,7 +16,13 @@ from noria.work.guest import container
 from noria.work.guest.container import Step
 
 CARRIED: Final = Path(__file__).parents[2] / "work/carried"
-GUESTS: Final = {path.stem: path.with_suffix(".py") for path in sorted(CARRIED.glob("[!.]*.z"))}
+ADAPTER: Final = Path(__file__).parents[2] / "hosting/adapter"
+"""Hosted applications get these modules as source. Calls share those for local time."""
+GUESTS: Final = {
+    path.stem: path.with_suffix(".py")
+    for folder in (CARRIED, ADAPTER)
+    for path in sorted(folder.glob("[!.]*.z"))
+}
 """The sources of the guest modules that have bytecode beside them. A new one begins with an empty ``.z``."""
 
 

@@ -1,20 +1,15 @@
 """SQLite's connections: their random numbers, their local time, and the tables that they use."""
 
 import os
-import re
 import sqlite3
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final
 from weakref import WeakSet
 
-from . import local_time
+from . import local_time, sql_time
 
-DATE_FUNCTIONS: Final = ("date", "time", "datetime", "julianday", "unixepoch", "strftime")
-MODIFIERS_MAX: Final = 10
-SAYS_UTC: Final = re.compile(r"now|subsec(ond)?|.*:[\d.]+\s*(z|[-+]\d\d:\d\d)\s*", re.IGNORECASE)
 CHANGES: Final = (sqlite3.SQLITE_INSERT, sqlite3.SQLITE_UPDATE, sqlite3.SQLITE_DELETE)
 
 read: Final[set[str]] = set()
@@ -43,7 +38,7 @@ class Connection(sqlite3.Connection):
         self.create_function("random", 0, lambda: max(int.from_bytes(os.urandom(8), signed=True), 1 - 2**63))
         self.create_function("randomblob", 1, lambda size: os.urandom(max(int(size or 0), 1)))
         if local_time.zone is not None:
-            _follow_zone(self)
+            sql_time.follow_zone(self)
         if _is_starting or read or _notes_drops:
             self.set_authorizer(None)
         if _is_starting:
@@ -60,7 +55,7 @@ def install() -> None:
     connect = partial(sqlite3.connect, factory=Connection)
     for module in (sqlite3, sqlite3.dbapi2):
         vars(module).update(Connection=Connection, connect=connect)
-    local_time.on_change.append(lambda: _for_each(_follow_zone))
+    local_time.on_change.append(lambda: _for_each(sql_time.follow_zone))
 
 
 @contextmanager
@@ -128,51 +123,3 @@ def _note(authorize: Callable[..., int] | None, action: int, table: str, *detail
         if table in changed:
             read_after_change.add(table)
     return sqlite3.SQLITE_OK if authorize is None else authorize(action, table, *details)
-
-
-def _follow_zone(connection: sqlite3.Connection) -> None:
-    """Replace the date functions. Calls without a modifier still reach SQLite's own, which are faster."""
-    for name in DATE_FUNCTIONS:
-        first = 2 if name == "strftime" else 1
-        function = partial(_date_function, name, first)
-        for count in range(first + 1, first + MODIFIERS_MAX + 1):
-            connection.create_function(name, count, function, deterministic=True)
-
-
-def _date_function(name: str, first: int, *given: Any) -> Any:
-    """Turn the modifiers ``localtime`` and ``utc`` into offsets. The modifiers begin at `first`."""
-    arguments = list(given)
-    value = given[first - 1]
-    # SQLite does not convert a time to the kind that it already has.
-    kind = "utc" if isinstance(value, str) and SAYS_UTC.fullmatch(value) else ""
-    for at in range(first, len(given)):
-        modifier = str(given[at]).lower()
-        if modifier not in ("localtime", "utc"):
-            continue
-        seconds = _built_in("unixepoch", arguments[first - 1 : at])
-        if seconds is None:
-            return None
-        offset = 0 if modifier == kind else _shift(seconds, to_utc=modifier == "utc")
-        arguments[at] = f"{offset:+} seconds"
-        kind = modifier
-    return _built_in(name, arguments)
-
-
-def _shift(seconds: int, *, to_utc: bool) -> int:
-    """Return the seconds that a conversion adds. SQLite finds UTC by correcting a guess three times."""
-    if not to_utc:
-        return time.localtime(seconds).tm_gmtoff
-    offset = 0
-    for _ in range(3):
-        offset = time.localtime(seconds - offset).tm_gmtoff
-    return -offset
-
-
-def _built_in(name: str, arguments: list[Any]) -> Any:
-    marks = ", ".join("?" * len(arguments))
-    return _plain().execute(f"select {name}({marks})", arguments).fetchone()[0]
-
-
-@cache
-def _plain() -> sqlite3.Connection:
-    return PlainConnection(":memory:")

@@ -33,7 +33,8 @@ TICK_NANOSECONDS: Final = 100_000
 def begin() -> None:
     """Give a trial a clock that counts its readings. The real one counts fuel, which random values change."""
     if TRIAL.exists():
-        local_time.replace_clocks(count(int(time.time()) * 10**9, TICK_NANOSECONDS).__next__)
+        clock = count(int(time.time()) * 10**9, TICK_NANOSECONDS).__next__
+        local_time.replace_clocks(clock, ("time", "monotonic", "perf_counter", "process_time"))
 
 
 def end(roots: dict[str, Any]) -> None:

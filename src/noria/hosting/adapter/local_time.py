@@ -1,4 +1,7 @@
-"""Local time that follows the variable ``TZ``, as on Linux. The runtime's C library knows only UTC."""
+"""Local time that follows the variable ``TZ``, as on Linux. The runtime's C library knows only UTC.
+
+Function calls carry this module and `sql_time` too, in compiled form. See `noria.work.carried.clock_guest`.
+"""
 
 import gc
 import io
@@ -8,37 +11,38 @@ import re
 import struct
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from .advice import advise
-
 EPOCH: Final = datetime(1970, 1, 1)
 YEAR_SECONDS: Final = 31_557_600
 SEARCH_SECONDS: Final = range(601_200, 229_222_800, 601_200)
 """The distances at which glibc's ``mktime`` looks for an offset with the given ``tm_isdst``."""
-WITHOUT_RULES: Final = re.compile(r"([A-Za-z]{3,}|<.+?>)[-+\d:]+([A-Za-z]{3,}|<.+?>)[-+\d:]*")
-DIRECTIVE: Final = re.compile(r"%([-_0^]?)\d*[EO]?(.)", re.DOTALL)
-COMMON_DIRECTIVES: Final = re.compile(r"(?:[^%]|%[aAbBdHIjmMpSyY])*")
+# Compiling the patterns here would cost every unit millions of fuel.
+WITHOUT_RULES: Final = r"([A-Za-z]{3,}|<.+?>)[-+\d:]+([A-Za-z]{3,}|<.+?>)[-+\d:]*"
+DIRECTIVE: Final = r"(?s)%([-_0^]?)\d*[EO]?(.)"
+COMMON_DIRECTIVES: Final = "aAbBdHIjmMpSyY"
 
 zone: ZoneInfo | None = None
 """The local zone, unless that is UTC."""
+files: Final[dict[str, bytes]] = {}
+"""By a value of ``TZ``: the zone's file, if it is not to be taken from the runtime."""
 on_change: Final[list[Callable[[], None]]] = []
+on_unknown: Final[list[Callable[[str], None]]] = []
 
-_setting = ""
+_setting = "UTC"
 _utc: Final[dict[str, Any]] = {}
 """The functions that this module replaces."""
 
 
 def install() -> None:
     """Replace every function that uses local time, before the application can import one by name."""
-    for function in (localtime, mktime, strftime, asctime, ctime, tzset):
+    for function in (gmtime, localtime, mktime, strftime, asctime, ctime, tzset):
         _utc[function.__name__] = getattr(time, function.__name__, None)
-        # Like a built-in function, it must not become a method as the attribute of a class.
-        setattr(time, function.__name__, staticmethod(function))
+        _set(function.__name__, function)
     logging.Formatter.converter = time.localtime
     _replace(date, today=classmethod(_today), fromtimestamp=classmethod(_date_from_timestamp))
     _replace(datetime, now=classmethod(_now), fromtimestamp=classmethod(_from_timestamp))
@@ -47,17 +51,27 @@ def install() -> None:
     tzset()
 
 
-def replace_clocks(read: Callable[[], int]) -> None:
-    """Let every clock show what `read` returns, in nanoseconds since 1970. Call this after `install`."""
-    for name in ("time", "monotonic", "perf_counter", "process_time"):
-        vars(time)[name] = staticmethod(lambda: read() / 1e9)
-        vars(time)[f"{name}_ns"] = staticmethod(read)
+def replace_clocks(read: Callable[[], int], names: Sequence[str]) -> None:
+    """Let these clocks of `time` show what `read` returns, in nanoseconds since 1970. It needs `install`."""
+    for name in names:
+        _set(name, lambda: read() / 1e9)
+        _set(f"{name}_ns", lambda: read())
+    if by_id := vars(time).get("clock_gettime_ns"):
+        _set("clock_gettime_ns", lambda clock: read() if clock == time.CLOCK_REALTIME else by_id(clock))
+        _set("clock_gettime", lambda clock: time.clock_gettime_ns(clock) / 1e9)
     _replace(
         datetime,
         now=classmethod(lambda kind, tz=None: kind.fromtimestamp(time.time(), tz)),
         utcnow=classmethod(lambda kind: kind.now(UTC).replace(tzinfo=None)),
     )
     vars(sys)["_clear_internal_caches"]()
+
+
+def _set(name: str, function: Any) -> None:
+    function.__name__ = function.__qualname__ = name
+    function.__module__ = "time"
+    # Like a built-in function, it must not become a method as the attribute of a class.
+    setattr(time, name, staticmethod(function))
 
 
 def tzset() -> None:
@@ -83,24 +97,32 @@ def tzset() -> None:
 
 
 def _zone_of(setting: str) -> ZoneInfo | None:
+    if files.get(setting):
+        return ZoneInfo.from_file(io.BytesIO(files[setting]), setting)
     if setting in ("", "UTC", "Etc/UTC", "/etc/localtime"):
         return None
     with suppress(KeyError, ValueError, OSError):
         return ZoneInfo.no_cache(setting.rpartition("/zoneinfo/")[2])
-    rules = setting + ",M3.2.0,M11.1.0" if WITHOUT_RULES.fullmatch(setting) else setting
+    rules = setting + ",M3.2.0,M11.1.0" if re.fullmatch(WITHOUT_RULES, setting) else setting
     # POSIX counts a plain day of the year from 0, and `zoneinfo` from 1.
     rules = re.sub(r"(?<=,)\d+", lambda day: str(int(day[0]) + 1), rules)
     # A zone file without transitions follows the rules in its last line.
     block = b"TZif2" + struct.pack(">15x6I6x4s", 0, 0, 0, 0, 1, 4, b"UTC")
     with suppress(ValueError):
         return ZoneInfo.from_file(io.BytesIO(b"%b%b\n%b\n" % (block, block, rules.encode())))
-    advise(f"TZ={setting} is no time zone, so local time is UTC; use a name such as Europe/Paris")
+    for call in on_unknown:
+        call(f"TZ={setting} is no time zone, so local time is UTC; use a name such as Europe/Paris")
     return None
+
+
+def gmtime(seconds: float | None = None, /) -> Any:
+    """Convert seconds since 1970 to UTC."""
+    return _utc["gmtime"](time.time() if seconds is None else seconds)
 
 
 def localtime(seconds: float | None = None, /) -> time.struct_time:
     """Convert seconds since 1970 to local time."""
-    moment: time.struct_time = _utc["localtime"](seconds)
+    moment: time.struct_time = _utc["localtime"](time.time() if seconds is None else seconds)
     if zone is None:
         return moment
     local = datetime(*moment[:6], tzinfo=UTC).astimezone(zone)
@@ -131,9 +153,9 @@ def mktime(fields: Any, /) -> float:
 def strftime(form: str, fields: Any = None, /) -> str:
     """Format a time. The runtime lacks some directives, and would return nothing for the whole format."""
     fields = localtime() if fields is None else fields
-    if COMMON_DIRECTIVES.fullmatch(form):
+    if all(part and part[0] in COMMON_DIRECTIVES for part in str.split(form, "%")[1:]):
         return str(_utc["strftime"](form, fields))
-    return DIRECTIVE.sub(lambda found: _directive(found[0], found[1], found[2], fields), form)
+    return re.sub(DIRECTIVE, lambda found: _directive(found[0], found[1], found[2], fields), form)
 
 
 def _directive(whole: str, flag: str, letter: str, fields: Any) -> str:

@@ -24,6 +24,7 @@ from . import (
     seeds,
     stand_ins,
 )
+from .advice import advise
 from .messages import Request, Response, plain
 from .servers import Asgi, is_asgi, wsgi
 
@@ -39,6 +40,7 @@ def start() -> None:
         os.chdir("/app")
         seeds.install()
         stand_ins.install()
+        local_time.on_unknown.append(advise)
         local_time.install()
         databases.install()
         draws.begin()

@@ -15,13 +15,13 @@ from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.functions.capture.origins import CannotTravel
+from noria.functions.zones import zone_label
 from noria.jail.protocol.outputs import split_output
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap import torch_modes
 from noria.native.functions import NativeCall, NativeFunction
 from noria.native.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.image.origins import PicklePurpose
-from noria.native.image.zone import zone_label
 from noria.native.reports import CallReport
 from noria.native.result import NativeResult
 from noria.native.values.returned import saved_appendix

@@ -69,7 +69,7 @@ async def start_reporter(node: FullNode, account: PrivateKey, sender: Transactio
         request: RequestName | None,
     ) -> Reading:
         if source.computation is not None:
-            return await computations.observe(source, args)
+            return await computations.observe(source, args, at)
         return await pages.observe(source, args, at, priority, rank, request)
 
     reporter = Reporter(

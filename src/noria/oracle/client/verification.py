@@ -149,8 +149,13 @@ async def _verify_computation(
     access: RpcAccess, posted: PostedReport, source: SourceDocument, sandbox: FunctionSandbox
 ) -> Verification:
     """Check every signer with one run. The record follows from the request, so nobody has to keep it."""
-    reading = await observe_computation(source, posted.args, sandbox)
+    reading = await observe_computation(source, posted.args, sandbox, posted.report.time)
     detail = f"a new run gives {_show(source, reading)}"
+    if all(signed.record != reading.record_id for signed in posted.report.observations):
+        former = await observe_computation(source, posted.args, sandbox, None)
+        if any(signed.record == former.record_id for signed in posted.report.observations):
+            reading = former
+            detail = f"a new run on 2026-01-01, the date of older reporters, gives {_show(source, former)}"
     checked = []
     for signer, signed in zip(posted.signers, posted.report.observations, strict=True):
         miner = await read_miner_of(access, signer) or signer

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 from weakref import WeakValueDictionary
 
+from noria.oracle.computations.units import needs_clock
 from noria.oracle.observer import Reading, observe_computation
 from noria.oracle.observer_sandbox import CannotObserve, Declined, FunctionSandbox, runtime_name
 from noria.oracle.sources.document import SourceDocument
@@ -31,14 +32,16 @@ class Computations:
         self._listed = listed
         self._turn = asyncio.Lock()
         self._source_turns = WeakValueDictionary[bytes, asyncio.Lock]()
-        self._runs: dict[tuple[bytes, bytes], tuple[float, asyncio.Task[Reading | CannotObserve]]] = {}
+        self._runs: dict[tuple[object, ...], tuple[float, asyncio.Task[Reading | CannotObserve]]] = {}
 
-    async def observe(self, source: SourceDocument, data: bytes) -> Reading:
+    async def observe(self, source: SourceDocument, data: bytes, time: int | None = None) -> Reading:
         """Return the result that all tries of a request share, or raise `CannotObserve`."""
         assert source.computation is not None
         if source.computation.program not in (None, *self._served):
             raise Declined("the chain's specification does not list the source's program")
-        key = (source.name, data)
+        # Requests with equal inputs share a run, unless their times may matter.
+        time = time if time is not None and needs_clock(source.computation) else None
+        key = (source.name, data, time)
         now = asyncio.get_running_loop().time()
         self._runs = {
             each: (start, run)
@@ -47,7 +50,7 @@ class Computations:
         }
         if key not in self._runs:
             self._make_room()
-            self._runs[key] = now, asyncio.create_task(self._run(source, data))
+            self._runs[key] = now, asyncio.create_task(self._run(source, data, time))
         # A try that ends must not stop the run, because the next try needs it.
         if isinstance(result := await asyncio.shield(self._runs[key][1]), CannotObserve):
             raise result
@@ -76,12 +79,12 @@ class Computations:
                 raise Declined("too many computations are waiting")
             del self._runs[oldest]
 
-    async def _run(self, source: SourceDocument, data: bytes) -> Reading | CannotObserve:
+    async def _run(self, source: SourceDocument, data: bytes, time: int | None) -> Reading | CannotObserve:
         # Sources take turns, because a request's price ignores the time that its module takes to compile.
         source_turn = self._source_turns.setdefault(source.name, asyncio.Lock())
         try:
             async with asyncio.timeout(KEEP_SECONDS), source_turn, self._turn:
-                return await observe_computation(source, data, self._sandbox)
+                return await observe_computation(source, data, self._sandbox, time)
         except TimeoutError:
             return Declined("other computations took all the time")
         except CannotObserve as error:

@@ -1,6 +1,6 @@
 """The unit that a computation runs for an input, and the answer in its outcome.
 
-The unit's input is the record. It holds neither a time nor a salt, so all reporters run the same unit.
+The unit's input is the record. It has no salt, and its time is the request's, so all reporters agree on it.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Final
 
 from noria.functions.capture import archive, values
 from noria.functions.capture.recipes import StepRef, encode_with_refs
+from noria.functions.preludes.clock import may_read_clock, with_clock
 from noria.functions.preludes.patch_code import patch_steps
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.errors import InvalidRequest
@@ -40,12 +41,16 @@ class Result:
     fuel: int = 0
 
 
-async def compute(computation: Computation, data: bytes, fuel: int, sandbox: FunctionSandbox) -> Result:
-    """Run a computation on any input, or raise `CannotObserve`."""
+async def compute(
+    computation: Computation, data: bytes, fuel: int, sandbox: FunctionSandbox, time: int | None = None
+) -> Result:
+    """Run a computation on any input, or raise `CannotObserve`. A function's clock starts at `time`."""
     record = data
     answer = None
     if computation.function is not None:
         record = function_record(computation, data)
+        if time is not None and needs_clock(computation):
+            record = with_clock(record, time * 10**9)
     elif computation.runtime == "model":
         try:
             answer = await asyncio.to_thread(_empty_answer, computation, data, sandbox)
@@ -68,6 +73,11 @@ async def compute(computation: Computation, data: bytes, fuel: int, sandbox: Fun
     if isinstance(value, bytes) and len(value) > TEXT_BYTES_MAX:
         value, detail = BAD_RESULT, f"the answer has {len(value):,} bytes, but the limit is 1,024"
     return Result(record, value, detail, outcome.fuel)
+
+
+def needs_clock(computation: Computation) -> bool:
+    """Return whether a computation's records hold the time of their requests."""
+    return computation.function is not None and may_read_clock(computation.code)
 
 
 def function_record(computation: Computation, data: bytes) -> bytes:

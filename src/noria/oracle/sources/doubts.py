@@ -22,6 +22,7 @@ class Concern(StrEnum):
     FUEL = "fuel"
     UNTRIED = "untried"
     CLOCK = "clock"
+    """No warning has this name any more, but stored commands may still accept it."""
     AVERAGE = "average"
     QUORUM = "quorum"
     SLOW = "slow"

@@ -16,7 +16,6 @@ from noria.oracle.observer import Reading, observe, observe_computation
 from noria.oracle.observer_sandbox import Declined, FunctionSandbox
 from noria.oracle.rehearsal import Rehearsal
 from noria.oracle.sources.checks import averaged, explain_error, find_mistakes
-from noria.oracle.sources.clock import code_that_runs, frozen_clock
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern, SourceDoubt
 from noria.oracle.sources.urls import decode_arguments
@@ -42,12 +41,12 @@ class Trial:
 async def try_computation(source: SourceDocument, data: bytes, programs: Mapping[ProgramId, Path]) -> Reading:
     """Run a computation, or raise `CannotObserve`. The reading may hold an error."""
     with FunctionSandbox(programs=programs) as sandbox:
-        return await observe_computation(source, data, sandbox)
+        return await observe_computation(source, data, sandbox, int(time.time()))
 
 
 def read_doubts(source: SourceDocument, args: bytes = b"") -> list[SourceDoubt]:
     """Return the warnings about a public source that need no trial."""
-    return [*frozen_clock(source), *exposed_secrets(source, args), *outside_calls(source)]
+    return [*exposed_secrets(source, args), *outside_calls(source)]
 
 
 async def run_trial(
@@ -90,7 +89,7 @@ async def run_trial(
                 reading = await observe(source, args, now, fetcher.fetch, sandbox)
     if reading.error is not None:
         raise SourceFailed(explain_error(source, reading))
-    doubts += frozen_clock(source) if settings.trusted else read_doubts(source, args)
+    doubts += [] if settings.trusted else read_doubts(source, args)
     return Trial(reading, find_mistakes(source, reading, now) + averaged(source, reading) + doubts)
 
 
@@ -107,13 +106,34 @@ _READERS: Final = re.compile(r"pandas\.read_\w+|numpy\.(loadtxt|genfromtxt)")
 """These also read from memory, so they count only in code that holds a URL."""
 
 
+def _code_that_runs(module: ast.Module, function: str) -> ast.Module:
+    """Leave out the file's own tests and other functions, which may call outside without harm."""
+    unused: dict[str, ast.stmt] = {}
+    body: list[ast.stmt] = []
+    for statement in module.body:
+        if isinstance(statement, ast.If) and ast.unparse(statement.test) == "__name__ == '__main__'":
+            body += statement.orelse
+        elif (
+            isinstance(statement, ast.FunctionDef)
+            and statement.name != function
+            and not statement.decorator_list
+        ):
+            unused[statement.name] = statement
+        else:
+            body.append(statement)
+    for statement in body:  # The list grows by each function that its statements name.
+        found = [node for node in ast.walk(statement) if isinstance(node, ast.Name)]
+        body += [unused.pop(node.id) for node in found if node.id in unused]
+    return ast.Module(body, [])
+
+
 def outside_calls(source: SourceDocument) -> list[SourceDoubt]:
     """Return a warning if a computation's function can reach the network or another process."""
     computation = source.computation
     if computation is None or computation.function is None:
         return []
     try:
-        running = code_that_runs(parse_quietly(computation.code), computation.function)
+        running = _code_that_runs(parse_quietly(computation.code), computation.function)
         found = [(line, name) for line, name in _full_names(running) if _OUTSIDE.fullmatch(name)]
         if _has_url(running):
             found += [

@@ -10,7 +10,7 @@ import marshal
 import sys
 import time
 import zlib
-from types import MethodType
+from types import FunctionType, MethodType
 from typing import Any
 
 TOOL = 5
@@ -157,7 +157,7 @@ def _on_call(_code: Any, _offset: int, function: Any, _first: Any) -> Any:
 
 def _is_clock(function: Any) -> bool:
     # `clock_guest` replaces some built-in functions with static and class methods.
-    if type(function) not in (type(len), staticmethod, MethodType):
+    if type(function) not in (type(len), staticmethod, MethodType, FunctionType):
         return False
     name = getattr(function, "__name__", "")
     if function is vars(time).get(name):

@@ -18,7 +18,7 @@ What the script has changed in libraries, for both the sandbox and native calls:
 
 What differs in the sandbox:
 
-- `warnings` lists the risks. `clocks`, `error_numbers` and `positions` each detect one kind. A *position* is
+- `warnings` lists the risks. `error_numbers` and `positions` each detect one kind. A *position* is
   an array index, such as a result of `argsort`, which has only 32 bits there.
 - `edits` wraps an expression in a check if only the running code can tell whether it is affected.
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterable
 from enum import Enum
 from typing import Final
 
@@ -16,11 +15,6 @@ SEEDERS: Final = frozenset(
     {"seed", "Random", "default_rng", "RandomState", "SeedSequence", "PCG64", "MT19937", "Philox", "SFC64"}
 )
 """The functions and classes of `random` and NumPy that take a seed."""
-SEED_OPTIONS: Final = frozenset({"seed", "random_state", "rng"})
-CLOCKS: Final = frozenset(
-    {"time", "time_ns", "perf_counter", "perf_counter_ns", "monotonic", "monotonic_ns", "process_time"}
-    | {"now", "utcnow", "getpid", "get_ident", "current_process"}
-)
 EVALUATORS: Final = ("eval", "exec")
 HASH_IN_TEXT: Final = r"(?<![_.])hash\(|(?:key=|map\()hash\b"
 """A use of `hash` in a text that the code may evaluate."""
@@ -47,18 +41,6 @@ class Risk(Enum):
     HASH = (
         "hash() has 32 bits in the sandbox, so its values for floats, tuples, texts and large integers "
         "differ from native ones: use zlib.crc32 or hashlib for seeds and buckets"
-    )
-    CLOCK_SEED = (
-        "a seed from the clock or the process id repeats in the sandbox, so calls may draw the same numbers: "
-        "leave the seed out, and each call gets its own stream"
-    )
-    DATE = (
-        "the sandbox's clock starts on 2026-01-01 in every call, so today's date and the time of day are "
-        "wrong there: pass the date as an argument"
-    )
-    LOCAL_ZONE = (
-        "the sandbox's local time zone is UTC, unlike this machine's: name the zone, as in "
-        "fromtimestamp(seconds, ZoneInfo(...))"
     )
     ERROR_NUMBER = (
         "errno has other numbers in the sandbox than on this machine: compare it only with names such as "
@@ -91,7 +73,6 @@ def risks_of(tree: ast.AST) -> tuple[Risk, ...]:
     nodes = list(ast.walk(tree))
     found = {
         Risk.HASH: _uses_hash(tree, any(isinstance(one, ast.Name) and one.id in EVALUATORS for one in nodes)),
-        Risk.CLOCK_SEED: _seeds_from_clock(nodes),
         Risk.ERROR_NUMBER: exposes_errno(tree),
         Risk.TYPE_CODE: _uses_native_sizes(nodes),
         Risk.POSITION_SIZE: _measures_positions(nodes),
@@ -136,29 +117,6 @@ def _uses_hash(tree: ast.AST, runs_texts: bool) -> bool:
             case _:
                 waiting += ast.iter_child_nodes(node)
     return is_used
-
-
-def _seeds_from_clock(nodes: list[ast.AST]) -> bool:
-    """Whether a seed comes from a call in `CLOCKS`, directly or through variables."""
-    variables: set[str] = set()
-
-    def reads_clock(values: Iterable[ast.AST]) -> bool:
-        return any(
-            callee(node) in CLOCKS or (isinstance(node, ast.Name) and node.id in variables)
-            for value in values
-            for node in ast.walk(value)
-        )
-
-    for node in nodes:
-        match node:
-            case ast.Assign([ast.Name(name)], value) if reads_clock([value]):
-                variables.add(name)
-    return any(
-        (callee(node) in SEEDERS and reads_clock([*node.args, *node.keywords]))
-        or reads_clock(each for each in node.keywords if each.arg in SEED_OPTIONS)
-        for node in nodes
-        if isinstance(node, ast.Call)
-    )
 
 
 def _uses_native_sizes(nodes: list[ast.AST]) -> bool:
