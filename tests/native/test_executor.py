@@ -183,9 +183,9 @@ def test_calls_of_a_chunk_do_not_see_each_others_files(executor):
             file.write("x")
         return Path("notes.txt").stat().st_size
 
-    with pytest.warns(UserWarning, match="discarded|appends to") as caught:
+    with pytest.warns(UserWarning, match="appends to") as caught:
         assert list(executor.map(append, range(6), chunksize=3)) == [1] * 6
-    assert [one.category.__name__ for one in caught] == ["FileNotWritten", "FileNotSent"]
+    assert [one.category.__name__ for one in caught] == ["FileNotSent"]
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria import CannotTravel, FileNotWritten, LocalExecutor, Pool, Remote, SandboxWarning
+from noria import CannotTravel, LocalExecutor, Pool, Remote, SandboxWarning
 from tests.client import tasks
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
@@ -366,9 +366,9 @@ def test_a_second_run_reuses_its_results(tmp_path):
 
 
 @pytest.mark.long
-def test_the_file_of_a_single_call_is_not_lost_silently(pool):
-    with pytest.warns(FileNotWritten):
-        pool.apply(save, ("result.txt",))
+def test_the_file_of_a_single_call_is_not_lost_silently(pool, capsys):
+    pool.apply(save, ("result.txt",))
+    assert "'result.txt' are kept in" in capsys.readouterr().err
 
 
 @pytest.mark.sampled(2)

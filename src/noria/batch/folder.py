@@ -17,21 +17,21 @@ from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.diagnostics.lookups import ELSEWHERE, Lookups
 from noria.client.files.diagnostics.working_names import WorkingNameSearch
-from noria.client.files.errors import FileChanged
+from noria.client.files.errors import AppendRefused, FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.inputs.absolute_names import CurrentFolder
 from noria.client.files.inputs.details import with_backups
 from noria.client.files.inputs.snapshot import RESERVED
+from noria.client.files.kept import KeptFiles
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.outside import OutsideNames
 from noria.client.files.place_turns import TurnLine
 from noria.client.files.places import (
     WHOLE,
     WrittenPlaces,
-    places_for,
+    saved_paths,
     versions_in,
     with_folders,
-    writes_option,
 )
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.spellings import are_one, real_path
@@ -46,7 +46,6 @@ from noria.functions.zones import local_zone
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
-from noria.primitives.text import one_line
 from noria.primitives.types import Hash32
 from noria.primitives.voice import Once
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
@@ -84,7 +83,7 @@ class UnitFolder:
     is_confidential
         Whether the files must fit in a sealed part.
     reporter
-        Learns of files that a script will not find, and of returned files that are discarded.
+        Learns of files that a script will not find.
 
     Attributes
     ----------
@@ -143,6 +142,7 @@ class UnitFolder:
         self._reads_clock = False
         self._home = ""
         self._told = Once()
+        self._kept = KeptFiles()
         self._output_dir: OutputFolder | None = None
         self._output = ""
         if not names and not writes and (output_dir is None or not (script or native_bytes)):
@@ -269,18 +269,19 @@ class UnitFolder:
             If a file cannot be written.
         """
         files = ended.returned
+        saved = saved_paths(ended.returned, self._output_dir, self.places)
+        self._kept.keep({name: data for name, data in ended.returned.items() if name not in saved})
         if self.writer is not None:
             placed, files = self.writer.places.split(files)
-            with _disk_errors(self.writer.places.base):
-                self._deliver(ended, placed)
+            try:
+                with _disk_errors(self.writer.places.base):
+                    self._deliver(ended, placed)
+            except AppendRefused:
+                self._kept.keep({name: ended.returned[name] for name in saved})
+                raise
         if self._output_dir is not None:
             with _disk_errors(self._output_dir.path):
                 self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)
-        elif files and self._told.claim("discarded"):
-            line = f"written files such as {min(files)!r} are discarded: keep them with --output-dir FOLDER"
-            if needed := places_for(files):
-                line += f", or under their own paths with {writes_option(needed, self.places)}"
-            self._reporter.warn(one_line(with_writes_flags(line)))
 
     def _deliver(self, ended: UnitFiles, placed: Mapping[str, bytes]) -> None:
         assert self.line is not None

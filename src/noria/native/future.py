@@ -181,9 +181,9 @@ class NativeFuture(NetworkFuture[T]):
 
     @property
     def kept(self) -> Path | None:
-        """The folder with the files that a failed call has left, or that stay out of the project.
+        """The folder with the files that a failed call has left, or that have no other place.
 
-        Without the project view, these are those of ``keep_on_failure``. It stays until you delete it.
+        Without the project view, a failed call leaves those of ``keep_on_failure``.
         """
         return self._kept_folder
 
@@ -503,7 +503,7 @@ class NativeFuture(NetworkFuture[T]):
             self.resumed.save(result, value)
             self._is_kept = False
         has_output = project is None and (self._output is not None or files.places is not None)
-        # Without a place for files, a link is discarded like all else that the call has made.
+        # Without a place for files, a link is most likely a part of the call's scratch files.
         losses = [each for each in report.losses if has_output or not each.startswith(LINKS_LOST)]
         if call.checkpoint and has_output and not entries and not has_folder(folder, call.checkpoint_path):
             losses.append(f"the checkpoint {call.checkpoint!r} is deleted: save results under another name")
@@ -537,11 +537,14 @@ class NativeFuture(NetworkFuture[T]):
             # A file that is not saved may be the new name of one that the call has removed.
             files.report = replace(files.report, is_doubtful=True)
         try:
-            files.hand_over(streams, result.unit_id, has_content=result.files is not None)
+            files.hand_over(streams, result.unit_id)
         except (OSError, MalformedResult, OperationError) as error:
             self._saved = {}
             self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
             raise
+        finally:
+            self._kept_folder = files.kept_folder
+        self._saved |= files.kept_paths
 
     def _save_project(self, project: ProjectTurn, private: list[Entry], call: Call, files: UnitFiles) -> None:
         result = self._known()
@@ -553,7 +556,7 @@ class NativeFuture(NetworkFuture[T]):
             # A later job could save a result for which this disk has had no room.
             self._is_kept = call.is_resumable and error.errno in FULL
             raise
-        self._saved, self._kept_folder = saved, project.kept
+        self._saved, self._kept_folder = saved | files.kept_paths, project.kept or files.kept_folder
 
     def _save_outputs(self, expected: ExpectedOutputs, stamps: Mapping[str, Stamp], call: Call) -> None:
         result = self._known()

@@ -70,6 +70,7 @@ _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SHELL_LOOKUP: Final = re.compile(
     r"""(?:>>\s*|(?:test|\[)\s+(?:!\s+)?-[defrs]\s+)["']?([\w./-]+)(?![\w./$-])"""
 )
+_SHELL_WRITE: Final = re.compile(r"""(>>?|(?:test|\[)\s+(?:!\s+)?-[efrs])\s*["']?([\w./-]+)(?![\w./$-])""")
 _SHELL_PATTERN: Final = re.compile(r"(?<!\S)(?=[\w./-]*\*)(?=[*./-]*\w)[\w./*-]+(?![^\s;|)])")
 
 
@@ -146,9 +147,10 @@ class CallReport:
     def files(self, command: Sequence[str] = ()) -> FileReport:
         """Return what the call has done to files. Of a shell, only its text is known."""
         patterns = list(self.patterns)
+        report = UNOBSERVED if command else FileReport.parse(self.notes)
         if len(command) > 2 and command[0].endswith("sh") and command[1].endswith("c"):
             patterns[:0] = _SHELL_LOOKUP.findall(command[2]) + _SHELL_PATTERN.findall(command[2])
-        report = UNOBSERVED if command else FileReport.parse(self.notes)
+            report = replace(report, edited=_appended_by(command[2]))
         sought = [*report.sought, *map(script_name, patterns[-2 * PATTERNS_MAX :])]
         return replace(report, sought=sought, removed=[*report.removed, *FileReport.parse(self.gone).removed])
 
@@ -193,6 +195,14 @@ class CallReport:
 
 
 NO_REPORT: Final = CallReport()
+
+
+def _appended_by(script: str) -> frozenset[str]:
+    """Return the files to which a shell's text appends, unless it first overwrites them without a test."""
+    uses: dict[str, list[str]] = defaultdict(list)
+    for operator, path in _SHELL_WRITE.findall(script):
+        uses[posixpath.normpath(path)].append(operator)
+    return frozenset(path for path, operators in uses.items() if ">>" in operators and operators[0] != ">")
 
 
 def returned_name(entry: Entry) -> str:

@@ -191,14 +191,13 @@ class NativeJobThread(JobThread):
             self._opening = OpeningWait(self._sleepers, self._software)
 
     def download_for(self, files: ExecutorFiles) -> None:
-        """Fetch the calls' files if `files` saves any, and pause while its disk is full. Call this first."""
+        """Fetch the calls' files, and pause while the disk of `files` is full. Call this first."""
         room = files.room
         self._is_paused = lambda: room.is_full
-        if files.saves_files:
-            spools = PrivateFolder()
-            self.spool_folder = spools.path
-            # `NoAgreement` keeps files in there.
-            weakref.finalize(self, PrivateFolder.remove, spools)
+        spools = PrivateFolder()
+        self.spool_folder = spools.path
+        # `NoAgreement` keeps files in there.
+        weakref.finalize(self, PrivateFolder.remove, spools)
 
     def _warn_of_sleepers(self, message: str) -> None:
         """Warn also beside a progress bar, which would not show that the wait may last for days."""

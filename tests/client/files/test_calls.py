@@ -151,22 +151,10 @@ def test_joblib_tasks_get_paths_and_scratch_space(make):
     assert read("results/a") == read("results/b") == "new"
 
 
-def test_a_map_without_output_warns_once_that_it_discards_files():
-    with local() as made, pytest.warns(FileNotWritten, match="'a'.*output=") as caught:
-        assert list(made.map(write, "ab")) == ["a", "b"]
-    assert len(caught) == 1
-    assert not Path("a").exists()
-
-
-def test_submit_says_once_where_written_files_are(capsys):
+def test_a_file_in_the_scratch_space_is_named():
     lost = Path("/tmp", os.urandom(8).hex())
-    with local() as made:
-        assert [made.submit(write, name).result() for name in "ab"] == ["a", "b"]
-        with pytest.warns(FileNotWritten, match="scratch space"):
-            assert made.submit(write, lost).result() == lost
-    first, second = capsys.readouterr().err.splitlines()
-    assert "'a' are only in future.files" in first
-    assert f"'{lost}' does not exist, and lies in the call's scratch space" in second
+    with local() as made, pytest.warns(FileNotWritten, match="scratch space"):
+        assert made.submit(write, lost).result() == lost
 
 
 @pytest.mark.long

@@ -70,6 +70,5 @@ def test_an_unchecked_miner_cannot_replace_a_file_that_writes_does_not_name(monk
         executor(miners=1, replicas=1, sample=0, files=["input"], writes=["a.txt"]) as made,
     ):
         made.submit(lambda: Path("a.txt").write_text(Path(name).read_text())).result()
-        with pytest.warns(UserWarning, match="'mine', are discarded"):
-            made.submit(shout, Path("input")).result()
+        made.submit(shout, Path("input")).result()
     assert (Path("a.txt").read_text(), Path("mine").read_text()) == ("true", "mine")

@@ -105,7 +105,7 @@ def test_hidden_files_are_skipped_and_code_is_defused():
     names = [".git/config", "a/.envrc", "__init__.py", "A.PTH", "m.cpython-311.so", "__pycache__/m.pyc"]
     with pytest.warns(FileNotWritten) as caught:
         OutputFolder("results").write(dict.fromkeys(names, b""), UNIT)
-    assert len(caught) == 2
+    assert len(caught) == 1
     assert saved().keys() == {f"{name}.txt" for name in names[2:]}
 
 
@@ -139,11 +139,6 @@ def test_code_with_the_longest_name_is_saved():
     with pytest.warns(FileNotWritten, match="get the suffix"):
         OutputFolder("results").write({f"a/{'n' * 252}.py": b"code"}, bytes(32))
     assert Path("results/a", f"{'n' * 251}.txt").read_bytes() == b"code"
-
-
-def test_a_file_below_a_numbered_path_names_the_remedy():
-    with pytest.warns(FileNotWritten, match="pass a relative path"):
-        OutputFolder("results").write({".noria/0/plots/a.png": b""}, bytes(32))
 
 
 def test_the_output_may_begin_with_the_home_folder(tmp_path, monkeypatch):

@@ -286,8 +286,7 @@ def test_a_command_is_reused_with_its_files():
         with native(**options) as executor:
             return executor.submit_command(["sh", "-c", "date +%N | tee now"])
 
-    with pytest.warns(UserWarning, match="discarded"):
-        run()
+    run()
     first = run(output="out")
     again = run(output="out")
     assert (first.is_reused, again.is_reused) == (False, True)

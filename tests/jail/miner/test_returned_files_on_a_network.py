@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from noria import FileNotWritten, NativeExecutor
+from noria import NativeExecutor
 from noria.market.requester.transfer.uploads import Uploader
 from tests.client.plain_script import assert_says_little
 from tests.native.thread_network import _network as _network
@@ -48,12 +48,11 @@ def test_a_plain_script_says_little(tmp_path):
     assert_says_little("NativeExecutor()", tmp_path, {})
 
 
-def test_a_call_returns_although_its_files_are_not_downloaded(tmp_path):
-    def mark(path):
-        Path("unwanted.txt").write_text(str(path))
-        return path.read_text()
+def test_a_file_without_a_place_is_downloaded_and_kept():
+    def mark():
+        return Path("model").write_text("work")
 
-    # A path outside the current folder has another name in the call, and written files are searched for it.
-    (outside := tmp_path.parent / f"{tmp_path.name}.txt").write_text("far")
-    with NativeExecutor("50 NOR", time_limit="2m") as executor, pytest.warns(FileNotWritten):
-        assert executor.submit(mark, outside).result(120) == "far"
+    with NativeExecutor("50 NOR", time_limit="2m") as executor:
+        future = executor.submit(mark)
+        assert future.result(120) == 4
+    assert (future.kept / "model").read_text() == "work"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, RunChanged
-from noria.client.files.errors import FileNotSent, FileNotWritten
+from noria.client.files.errors import FileNotSent
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.hub.advice import LOOKUPS_MAX, SHOWN_MAX, model_advice
 from noria.client.files.hub.cache import LIBRARY_VARIABLES
@@ -303,7 +303,7 @@ def test_an_initializer_still_writes_to_its_paths():
 
     with pytest.warns(UserWarning, match="the miners get"):
         executor = NativeExecutor.local(1, initializer=start, initargs=paths)
-    with executor, pytest.warns(FileNotWritten):
+    with executor:
         assert [executor.submit(abs, number).result() for number in (-1, -2)] == [1, 2]
     assert Path("log").read_text() == "old"
 

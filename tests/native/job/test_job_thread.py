@@ -82,12 +82,11 @@ def test_a_slow_opening_says_what_it_waits_for(monkeypatch):
 
 
 @pytest.mark.usefixtures("project_view")
-@pytest.mark.parametrize("output", [None, "out"])
-def test_a_job_that_is_refused_the_view_downloads_files_only_to_save_them(tmp_path, monkeypatch, output):
+def test_a_job_that_is_refused_the_view_still_downloads_files(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with NativeExecutor("10 NOR", output=output, progress=False) as executor:
+    with NativeExecutor("10 NOR", progress=False) as executor:
         assert executor._project_problem in (NO_GROUP, NO_CONSENT)
-        assert (executor._job.spool_folder is None) == (output is None)
+        assert executor._job.spool_folder is not None
 
 
 def test_a_member_gets_its_files_and_every_summary_says_not_verified(tmp_path):

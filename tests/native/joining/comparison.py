@@ -7,7 +7,7 @@ from tests.native.joining.programs import run, steady
 
 STATE = ("left", "in_process", "in_jail")
 FIRST_CASE = re.compile(
-    r"'[^']*'(?= stays on this machine)"
+    r"'[^']*'(?= stays on this machine| are kept in)"
     r"|'[^']*'(?= may differ[^:]*: a call looked for it)|\d+(?= files may differ)"
 )
 """A function tells once of kept files, and describes the call which has ended first.

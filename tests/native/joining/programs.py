@@ -27,7 +27,10 @@ OPTIONS = [
     {"logs": True, "writes": ["out/", "edited/"], "mirror": True, "files": ["common.txt"]},
     {"logs": False},
 ]
-VARYING = re.compile(r"(?<=had reached )[\d.,]+ \w+|(?<=replaced/)\S+|(?<=job )\d+|[\d.,]+ (?:s|NOR)\b")
+VARYING = re.compile(
+    r"(?<=had reached )[\d.,]+ \w+|(?<=replaced/)\S+|(?<=noria/kept/)[\w-]+(/\d+)?"
+    r"|(?<=job )\d+|[\d.,]+ (?:s|NOR)\b"
+)
 
 
 @dataclass(frozen=True)
@@ -205,7 +208,7 @@ def _of_future(future):
     return shown | {
         "log": future.log,
         "files": dict(future.files),
-        "paths": future.paths,
+        "paths": {name: steady(path) for name, path in future.paths.items()},
         "attempts": future.attempts,
         "has_usage": future.cpu_seconds is not None,
     }

@@ -137,7 +137,6 @@ def write(number):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.FileNotWritten")
 def test_a_first_map_runs_each_call_that_writes_a_file_once():
     with NativeExecutor.local(1, memory="256 MiB") as executor:
         assert max(executor.map(write, range(20), timeout=WAIT_SECONDS)) == 20

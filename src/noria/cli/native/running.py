@@ -137,5 +137,5 @@ def _has_unread_input() -> bool:
 
 
 def _show_warning(message: Warning | str, *_: object, **__: object) -> None:
-    text = with_writes_flags(str(message)).replace('output="results"', "--output-dir FOLDER")
+    text = with_writes_flags(str(message))
     show_warning(text.replace("connect=", "--connect").replace("mirror=True", "--mirror"))

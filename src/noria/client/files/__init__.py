@@ -15,7 +15,7 @@ for lack of one.
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `turns.py` and `place_turns.py` repeat a call whose copy is outdated.
   `protected.py` limits the place ``.``. `views.py` gives a view further files, and the ``outputs=`` that
-  `declared.py` has checked.
+  `declared.py` has checked. `kept.py` takes all files that have no other place.
 - Warning: each call reports what it looks for (`report.py`). `diagnostics` warns if its result may differ
   because of a file that was not sent, and explains its errors.
 

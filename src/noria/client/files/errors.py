@@ -28,7 +28,11 @@ class FileNotSent(CastsDoubt, Error, UserWarning):
 
 
 class FileNotWritten(UserWarning):
-    """A file that a call wrote is discarded, or saved under another name."""
+    """A file that a call wrote is lost, held back, or saved under another name."""
+
+
+class AppendRefused(FileExistsError):
+    """A call has appended to a file in ``writes=`` that it was not sent, and so lacks the old rows."""
 
 
 class ChangesHeldBack(Error, RuntimeError):

@@ -18,7 +18,6 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from noria.client.files.errors import FileNotWritten
 from noria.client.files.partials import partial_name
-from noria.client.files.renaming import RENAMED
 from noria.client.files.spellings import DiskSpellings, contrast, real_path, stored_as
 from noria.client.files.stamps import Stamp
 from noria.market.requester.lifecycle.warnings import MachineTrouble
@@ -153,7 +152,7 @@ class OutputFolder:
             saved = [
                 (path, self._write_patiently(path, files[name], suffix)) for name, path in wanted.items()
             ]
-        warn_of_unsafe_names(files, self.path)
+        warn_of_renamed(wanted)
         if clashes := [(name, other) for name, other in saved if name != other]:
             name, other = clashes[0]
             more = f", and so it is with {len(clashes) - 1:,} more files" if len(clashes) > 1 else ""
@@ -301,28 +300,12 @@ def staged(folder: int, data: Streamed) -> Iterator[str]:
             os.unlink(partial, dir_fd=folder)
 
 
-def warn_of_unsafe_names(files: Mapping[str, Content], folder: Path) -> None:
-    """Warn of the files that `saved_names` leaves out or renames."""
-    wanted = saved_names(files)
-    hidden = files.keys() - wanted
-    code = [name for name, path in wanted.items() if name != path]
-    if moved := {name for name in hidden if name.startswith(f"{RENAMED}/")}:
+def warn_of_renamed(saved: Mapping[str, str]) -> None:
+    """Warn of the files that are saved under another name."""
+    if name := min((name for name in saved if saved[name] != name), default=""):
         warn(
-            f"files such as {min(moved)!r} are not written to {folder}, because the call wrote them "
-            "to a Path argument under an alias: pass a relative path below the current folder",
-            FileNotWritten,
-        )
-    if outside := {name for name in hidden if name.startswith("../")}:
-        warn(f"files such as {min(outside)!r} are discarded: name them in writes=", FileNotWritten)
-    if hidden := hidden - moved - outside:
-        warn(
-            f"hidden files such as {min(hidden)!r} are not written to {folder}: let the call write to "
-            "a relative name without a leading dot",
-            FileNotWritten,
-        )
-    if code:
-        warn(
-            f"Python could run returned files such as {min(code)!r}, so they get the suffix .txt in {folder}",
+            f"Python could run returned files such as {name!r}, so they get the suffix .txt, as in "
+            f"{saved[name]!r}",
             FileNotWritten,
         )
 

@@ -95,7 +95,7 @@ class ViewFiles(ExecutorFiles):
         alone.line = alone.writer = None
         unit = ExecutorFiles.unit(alone, kind, snapshot, mounts, calls, **options)
         unit.outputs = ExpectedOutputs(self.declared, self.output_writer, {**snapshot.shared, **mounts})
-        unit.deliver = unit.deliver or self._unsaved.discard
+        unit.deliver = self._receiver
         assert unit.source is not None
         names = (name.removesuffix("/") for name in self.declared.names)
         if edited := paths_of(unit.source.folder).intersection(names):

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
-import tempfile
-import time
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from platformdirs import user_state_path
-
 from noria.client.errors import LINE_LENGTH
-from noria.client.files.diagnostics.missing import PARTS_MAX
+from noria.client.files.kept import new_folder, write_fitting
 from noria.client.files.output import Streamed, saved_names
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.notes import TAIL, TAIL_FILES, TAIL_LINES
@@ -26,10 +21,6 @@ TAIL_START: Final = "The end of its file "
 KEPT_START: Final = "The files of keep_on_failure "
 ALL_KEPT_START: Final = "The call's files "
 """With these, the command line finds the notes among an error's others."""
-FREE_BYTES_MIN: Final = 1 << 30
-"""The room that kept files leave on their disk. Nothing deletes them, and every call of a map may fail."""
-LOG_BYTES: Final = 1 << 20
-"""So much is kept of each call on a disk with less room, so that its logs still arrive."""
 
 
 def tail_notes(report: CallReport) -> list[str]:
@@ -57,29 +48,12 @@ def save_kept_files(returned: FolderSource | None, call: Call) -> tuple[Path | N
 
 
 def keep_in_state(files: Mapping[str, Streamed], left_out: int = 0) -> tuple[Path | None, str]:
-    """Write files with normal, relative names to a new folder. Return that, and the rest of a sentence.
-
-    The folder lies outside the project, where a later run could take its files for results.
-    """
-    parent = user_state_path("noria", appauthor=False) / "failed"
-    folder = None
+    """Write files with normal, relative names to a new folder. Return that, and the rest of a sentence."""
     try:
-        parent.mkdir(parents=True, exist_ok=True)
-        room_bytes = max(shutil.disk_usage(parent).free - FREE_BYTES_MIN, LOG_BYTES)
-        folder = Path(tempfile.mkdtemp(prefix=time.strftime("%Y%m%d-%H%M%S-"), dir=parent))
-        # The smallest get room first.
-        for name, content in sorted(files.items(), key=lambda item: item[1].size):
-            if name.count("/") >= PARTS_MAX or content.size > room_bytes:
-                left_out += 1
-                continue
-            room_bytes -= content.size
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            with (folder / name).open("xb") as file:
-                file.writelines(content.pieces())
+        folder = new_folder("failed")
+        left_out += len(files) - len(write_fitting(folder, files))
     except (OSError, ChunkUnavailable) as error:
-        if folder is not None:
-            shutil.rmtree(folder, ignore_errors=True)
-        return None, f"could not be saved in {parent}: {one_line(str(error))}"
+        return None, f"could not be saved in the state folder: {one_line(str(error))}"
     note = f"are in {folder}"
     if left_out:
         note += f", but {left_out:,} of them are left out, as hidden, too deep or too large for that disk"

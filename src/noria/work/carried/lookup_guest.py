@@ -1,7 +1,7 @@
 """Observe what a call does to files, in the sandbox and in a jail. `noria.client.files.report` reads it.
 
 A *note* is one letter for its kind, and a path as the script would name it. Units for the sandbox carry this
-module in compiled form. After a change, run ``python -m noria.work.preludes.patch_code``.
+module in compiled form. After a change, run ``python -m noria.functions.preludes.patch_code``.
 """
 
 import builtins
@@ -15,8 +15,8 @@ from typing import Any
 
 SOUGHT, PROBED, ROOTED = "spa"
 """Patterns that the user's code or a library looks for, and the absolute form of one in the sandbox."""
-FRESH, REMOVED, MADE, FAILED, READ = "frmwt"
-"""Paths that are written anew, removed, new folders, written by a failed call, or read in ``/tmp``."""
+FRESH, EDITED, REMOVED, MADE, FAILED, READ = "fermwt"
+"""Paths that are written anew, added to, removed, new folders, written in vain, or read in ``/tmp``."""
 CUT = "c"
 """Says that notes are missing. It has no path."""
 NOTES_MAX = 50_000
@@ -251,6 +251,8 @@ def _opening(file: Any, mode: str = "r", *_: object, opener: object = None, **__
         return
     if hooks and ("w" in mode or "a" in mode):
         hooks["writing"](file)
+    if "a" in mode or ("r" in mode and "+" in mode):
+        note(EDITED, _name(file))
     if "w" in mode:
         _overwriting(file)
     elif "r" not in mode:
@@ -265,6 +267,8 @@ def _reading(path: Any, **_: object) -> None:
 
 
 def _creating(path: Any, flags: int, *_: object, **__: object) -> None:
+    if flags & os.O_APPEND:
+        note(EDITED, _name(path))
     if flags & (os.O_EXCL | os.O_APPEND):
         missing(path)
     elif flags & os.O_TRUNC and flags & os.O_CREAT:

@@ -8,6 +8,5 @@ something else. Each call therefore reports what it looks for. A miner may have 
 - `references.py` finds the files to which a sent file refers. It runs `hdf5_reader.py` for HDF5.
 - `working_names.py` finds absolute names that are valid only in a call.
 - `sent_paths.py` says what the calls get.
-- `unsaved.py` says what becomes of written files that no option saves.
 - `advice.py` corrects the advice of a call's error about a file.
 """
