@@ -26,12 +26,13 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from noria._core import Engine
+from noria.client import diagnostics
 from noria.client.dispatch import unread_errors
 from noria.client.files.delivery import writer
 from noria.client.job import settings as settings_module
 from noria.client.job.exit import UNRAISED
 from noria.client.job.vouched import VOUCHED
-from noria.client.maps import starting_globals
+from noria.client.maps import late_globals
 from noria.client.resume.report import ReuseReport
 from noria.client.survey import is_own
 from noria.execution.accounts import DevAccount, dev_accounts
@@ -168,6 +169,14 @@ def own_folders(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="session", autouse=True)
+def calls_without_the_tests_filters() -> Iterator[None]:
+    """The filter "error" is meant for Noria's own warnings. In calls, it would change their ids and fuel."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(diagnostics, "script_filters", tuple)
+        yield
+
+
 @pytest.fixture(scope="module", autouse=True)
 def default_decimal_context() -> Iterator[None]:
     """Undo the precision that importing Vyper sets, which would become part of every captured function."""
@@ -198,7 +207,7 @@ def other_tests_are_no_part_of_the_script(request: pytest.FixtureRequest) -> Ite
         patch.setattr(changes, "_own_modules", lambda: list(filter(belongs, own_modules())))
         patch.setattr(changes, "_INDEX", changes._ChangeIndex())
         patch.setattr(differences, "is_own", is_in_script)
-        patch.setattr(starting_globals, "is_own", is_in_script)
+        patch.setattr(late_globals, "is_own", is_in_script)
         yield
 
 

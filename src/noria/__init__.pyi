@@ -29,6 +29,7 @@ from noria.childchain.client.errors import UnsafeRecipient as UnsafeRecipient
 from noria.childchain.client.holdings import Committed as Committed
 from noria.childchain.client.leaving import Departure as Departure
 from noria.childchain.client.status import ChildStatus as ChildStatus
+from noria.client.diagnostics import FilterNotApplied as FilterNotApplied
 from noria.client.errors import MemoryLimitReached as MemoryLimitReached
 from noria.client.errors import OutOfFuel as OutOfFuel
 from noria.client.errors import OutputLimitReached as OutputLimitReached
@@ -64,7 +65,6 @@ from noria.client.remote import CannotLoad as CannotLoad
 from noria.client.remote import Remote as Remote
 from noria.client.resume.errors import ResumeError as ResumeError
 from noria.client.resume.errors import RunChanged as RunChanged
-from noria.client.warning_filters import FilterNotApplied as FilterNotApplied
 from noria.datasets.client.answers import DataAnswer as DataAnswer
 from noria.datasets.client.answers import UnusableAnswers as UnusableAnswers
 from noria.datasets.client.api import ask_data as ask_data

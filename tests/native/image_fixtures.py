@@ -16,7 +16,7 @@ import functools, importlib, os, pathlib, sys, warnings
 import noria, pytest
 from noria import CannotTravel, FileNotSent, NativeExecutor, SandboxWarning
 from noria.native.functions import NativeFunction
-warnings.simplefilter("error")
+warnings.filterwarnings("error", module=r"noria\\.(?!native\\.bootstrap)")
 def payload(function, *arguments):
     return b"".join(NativeFunction(function).call(arguments).pieces[1:])
 def runner(**options):

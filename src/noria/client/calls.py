@@ -12,19 +12,19 @@ from functools import cached_property, partial
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
+from noria.client.diagnostics import Diagnostics
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.errors import failure
 from noria.client.files.errors import NeedsOwnUnit
 from noria.client.integrations.dask_graphs import refuse_disk_shuffle
-from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import CALL_SOME
-from noria.client.maps.item_state import ItemState
+from noria.client.maps.item_globals import with_item_globals
+from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.set_order import warn_of_set_order
 from noria.client.survey import CodeWatch, attributes, is_own, uses, variables_of
-from noria.client.warning_filters import CallersFilters
 from noria.functions.capture.large.repeats import repeated_values
 from noria.functions.capture.pickling_hooks import guest_text
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
@@ -98,13 +98,13 @@ class PreparedFunction:
         self.has_files = self._captured.has_files
         self.kind = kind_of(function)
         self._function = function
+        self._diagnostics = Diagnostics.of_script()
         self._returns_prints = returns_prints
         self._choice = choice
         self._on_change = None if dropped is None else dropped.warn
         self._streams = streams
-        part = self._captured.part
-        own = part.replace(packed_modules(), b"") if self.runtime == SCIENCE else part
-        own = own.replace(guest_text(), b"") if is_pool else own
+        self._is_pool = is_pool
+        own = self._own_part(self._captured)
         # Packages are compressed, so their code cannot be searched.
         self._draws = bool(choice.bundle) or may_draw(own)
         self._clock = clock or RunClock()
@@ -118,7 +118,9 @@ class PreparedFunction:
         self._is_batch = type(function) is FunctionType and function.__code__ is CALL_SOME.__code__
         self._map_key = b""
         self._checked = 0
-        self._items: ItemState | None = None
+        self._sent = self._captured
+        """In a map, this also holds what the items lead to. The keys of random streams do not cover that."""
+        self._late: LateGlobals | None = None
 
     @property
     def objects(self) -> list[object]:
@@ -134,9 +136,17 @@ class PreparedFunction:
                 self._captured.for_science()
 
     def begin_map(self, items: Sequence[tuple[Any, ...]] = ()) -> None:
-        """Choose a map's streams and note the state of its known `items`: calls are encoded much later."""
-        self._items = ItemState(self._captured, items)
-        self._check_code(self._items.code)
+        """Choose a map's streams, and copy what its known `items` lead to: calls are encoded much later."""
+        self._sent = with_item_globals(self._captured, items)
+        is_extended = self._sent is not self._captured
+        if is_extended:
+            own = self._own_part(self._sent)
+            self._draws |= may_draw(own)
+            self._reads_clock |= may_read_clock(own)
+        self._late = LateGlobals(
+            self.name, expects_late=is_extended or self._sent.computes_names or not items
+        )
+        self._check_code(self._sent.code.values())
         self._choose_streams()
 
     def _choose_streams(self) -> None:
@@ -160,11 +170,10 @@ class PreparedFunction:
         refuse_disk_shuffle(self._function, call.pieces[-1])
         warn_of_set_order(self.name, self._function, [positional], named or {})
         self._check_code(call.code)
-        if self._items is not None:
-            self._items.check(call, index)
+        self._check_late(call, index)
         if not self._needs_keys(call):
             return self._observed(call)
-        usual = [self.key(positional, named or {}, index, call)]
+        usual = [self.key(positional, named or {}, index, call if self._sent is self._captured else None)]
         return self._observed(self._keyed(call, list(keys or usual)))
 
     def group(
@@ -185,8 +194,7 @@ class PreparedFunction:
             raise NeedsOwnUnit
         warn_of_set_order(self.name, self._function, calls, {})
         self._check_code(call.code)
-        if self._items is not None:
-            self._items.check(call, first)
+        self._check_late(call, first)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
@@ -228,7 +236,17 @@ class PreparedFunction:
 
     def _for_runtime(self) -> CapturedFunction:
         """Follow an earlier call that has chosen the scientific runtime. All later ones need its patches."""
-        return _briefly(self._captured.for_science) if self._choice.name == SCIENCE else self._captured
+        return _briefly(self._sent.for_science) if self._choice.name == SCIENCE else self._sent
+
+    def _own_part(self, captured: CapturedFunction) -> bytes:
+        """Return a function's part without Noria's own code."""
+        own = captured.part.replace(packed_modules(), b"") if self.runtime == SCIENCE else captured.part
+        return own.replace(guest_text(), b"") if self._is_pool else own
+
+    def _check_late(self, call: Call, index: int) -> None:
+        # The first items are encoded before `map` returns.
+        if self._late is not None and index:
+            self._late.check(call.bound, (one for part in call.code.arguments for one in part.values()))
 
     @cached_property
     def _digest(self) -> bytes:
@@ -255,7 +273,11 @@ class PreparedFunction:
             call = returning_prints(call, is_batch=self._is_batch)
             # That observer would lead ``sys.__stdout__`` to the log.
             subjects -= {"prints"}
-        call = with_shortcuts(observed(call, subjects))
+        if call.runtime == SCIENCE:
+            self._diagnostics.warn_of_floats()
+        if loggers := self._diagnostics.loggers:
+            call = replace(call, loggers=loggers)
+        call = with_shortcuts(observed(call, subjects, self._diagnostics.filters))
         return self._clock.for_call(call) if reads_clock else call
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
@@ -282,18 +304,16 @@ def _failure(name: str, outcome: Outcome, versions: frozenset[VersionPair]) -> E
 def conclusion(name: str, call: Call) -> Callable[..., Any]:
     """Return a function that decodes a unit's outcome: it returns the call's result or raises its error."""
     classes = call.classes
-    filters = CallersFilters(call.runtime)
+    diagnostics = Diagnostics(call.loggers)
     tables = call.tables
     unsent = call.unsent
-    code = call.code
     allowed = call.setup.allowed
     finish = positions_finisher(name, call)
 
     def conclude(outcome: Outcome, receive: Callable[..., object] | None = None) -> Any:
+        diagnostics.forward(outcome.log)
         if outcome.status != Status.OK:
             raise _failure(name, outcome, unsent.versions)
-        filters.check(name, outcome.log)
-        warn_of_handlers(name, code, outcome.log)
         value = decode_result(
             outcome.output, classes, receive=receive, tables=tables, unsent=unsent, allowed=allowed
         )

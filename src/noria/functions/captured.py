@@ -81,6 +81,7 @@ NO_REPEATS: Final[Mapping[int, object]] = {}
 Arguments = tuple[Sequence[object], Mapping[str, object]]
 FirstCall = tuple[Callable[..., Any], tuple[object, ...]]
 EncodeCall = Callable[["CapturedFunction", CaptureOptions], "Call"]
+AddState = Callable[[FunctionCapture], object]
 T = TypeVar("T")
 
 
@@ -108,8 +109,6 @@ class Call:
     """The state that was not sent, with which `decode_result` explains the call's misses."""
     setup: CallSetup = NO_SETUP
     """The environment and initializer, which the objects that the call returns need too."""
-    steps_hash: int = field(default=0, compare=False)
-    """The `hash` of the steps of the arguments, which hold their code and the globals that only it reads."""
     needs_own_unit: bool = False
     """Whether a further call in this unit would repeat the initializer's change to a library."""
     widens_positions: bool | None = None
@@ -118,12 +117,12 @@ class Call:
     """The values that the archive has no room for, by their names in the unit's folder."""
     changeable: frozenset[str] = frozenset()
     """The user's modules, if the call is able to change a global."""
+    loggers: tuple[str, ...] = ()
+    """The loggers whose records the call prints for the script's handlers."""
     has_columns: bool = False
     """Whether the first arguments part holds several calls. See `noria.functions.preludes.groups`."""
     bound: NamedGlobals = field(default_factory=dict, compare=False, repr=False)
     """The globals that are sent with the arguments, and not with the function."""
-    named: NamedGlobals = field(default_factory=dict, compare=False, repr=False)
-    """The modules that are sent with the arguments, and the globals that are because a string names them."""
     computes_names: bool = False
     """Like `CapturedFunction.computes_names`, but the code among the arguments counts too."""
 
@@ -171,7 +170,7 @@ class CapturedFunction:
         part: bytes,
         graph: FunctionCapture,
         guest: GuestModules,
-        capture_again: Callable[[GuestModules], CapturedFunction],
+        capture_again: Callable[..., CapturedFunction],
     ) -> None:
         self.name = name
         self.part = part
@@ -281,11 +280,9 @@ class CapturedFunction:
             code=self._sent([code_of(graph)]),
             unsent=unsent_of(self._graph, [graph]),
             setup=graph.options.setup,
-            steps_hash=_steps_hash([graph]),
             files=graph.files.named,
             changeable=self._changeable_with([graph]),
             bound=self._bound_by([graph]),
-            named=self._named_by([graph]),
             computes_names=graph.has_lookups,
         )
 
@@ -360,13 +357,16 @@ class CapturedFunction:
         tail = archive.pack_tail(buffers, parts, True, fuel)
         return replace(self._science_unit(buffers, tail, walks), has_columns=True)
 
-    def probe(self, code: list[object]) -> Call:
-        """Encode functions, classes and values like `call`, only to see what state they bring along."""
-        return self._encode(lambda captured, options: captured._probe(code, options), is_single=True)
+    def probe(self, values: Sequence[object]) -> Call:
+        """Encode values like `call`, only to see what they bring along. The call has no input."""
+        return replace(self.call(values), pieces=(), files={})
 
-    def _probe(self, code: list[object], options: CaptureOptions) -> Call:
-        # Python adds this cache to a class when it first copies an instance.
-        return self._call(([code], {}), replace(options, ignored_attribute="__slotnames__"), NO_REPEATS)
+    def extended(self, add: AddState, *, needs_science: bool) -> CapturedFunction:
+        """Capture the function again, with further state. Its calls may need the scientific runtime."""
+        other = self._capture(self._guest, add=add)
+        if needs_science and not self._guest.is_science:
+            other._science = other._capture(self._guest.with_science())
+        return other
 
     def _encode(self, encode: EncodeCall, *, is_single: bool) -> Call:
         """Encode a unit. Calls that are too large together get no files, because they can be split."""
@@ -428,12 +428,10 @@ class CapturedFunction:
             tables=own_tables(classes),
             unsent=unsent_of(self._graph, walks),
             setup=self._graph.options.setup,
-            steps_hash=_steps_hash(walks),
             needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
             files=walks[-1].files.named,
             changeable=self._changeable_with(walks),
             bound=self._bound_by(walks),
-            named=self._named_by(walks),
             computes_names=any(walk.has_lookups for walk in walks),
         )
 
@@ -442,10 +440,6 @@ class CapturedFunction:
         copied = len(self._graph.bound)
         added = (islice(walk.bound.items(), copied, None) for walk in walks if walk.steps)
         return dict(chain.from_iterable(added))
-
-    def _named_by(self, walks: list[FunctionCapture]) -> NamedGlobals:
-        copied = self._graph.bound
-        return {key: names for walk in walks for key, names in walk.named.items() if key not in copied}
 
     def _changeable_with(self, walks: list[FunctionCapture]) -> frozenset[str]:
         return self._changeable.union(*(changeable_modules(walk) for walk in walks if walk.steps))
@@ -593,10 +587,6 @@ def _or_afresh(guest: GuestModules, with_state: Callable[[], T], afresh: Callabl
     return made
 
 
-def _steps_hash(walks: list[FunctionCapture]) -> int:
-    return hash(frozenset(tuple(walk.steps) for walk in walks))
-
-
 def _passes_positions(graph: FunctionCapture) -> bool:
     """Whether a walk has met source that passes on positions, or a library function that returns them."""
     imported = (step[2].rpartition(".")[2] for step in graph.steps if step[0] == IMPORT)
@@ -610,6 +600,7 @@ def _capture(
     first: FirstCall | None,
     options: CaptureOptions,
     guest: GuestModules,
+    add: AddState | None = None,
 ) -> CapturedFunction:
     """Capture a function with its wrappers. `bare` is the function without them."""
 
@@ -627,6 +618,9 @@ def _capture(
             graph.add_call("the packages", "", first[0], *first[1])
         graph.send_library_settings()
         entry = graph.encode(function, name if is_data(function) else "", "")
+        if add is not None:
+            graph.drain()
+            add(graph)
         graph.finish(entry)
         graph.note_searched_modules()
         graph.aliases.index(graph)
@@ -643,7 +637,7 @@ def _capture(
     warn_of_data(name, graph, graph, entry)
     part = archive.pack_function(tuple(graph.steps), entry)
     graph.buffers.written.clear()
-    again = partial(_capture, function, bare, name, first, options)
+    again = partial(_capture, function, bare, name, first, options, add=add)
     return CapturedFunction(name, part, graph, graph.guest, again)
 
 

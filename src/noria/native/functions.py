@@ -9,22 +9,21 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
+from types import CellType, FunctionType
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from noria.client.diagnostics import NO_DIAGNOSTICS, Diagnostics
 from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
-from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.item_search import code_in
-from noria.client.maps.item_state import LateState, has_only_globals
+from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.set_order import warn_of_set_order
 from noria.client.survey import CodeWatch
 from noria.client.trust import Trust
-from noria.client.warning_filters import CallersFilters
 from noria.functions.capture.analysis.libraries import GETTERS
 from noria.functions.capture.large.stored import StoredValue
 from noria.functions.capture.origins import CannotTravel
-from noria.functions.capture.pickled import NATIVE_RUNTIME
 from noria.functions.capture.secret_values import SecretSearch
 from noria.functions.results.decode import has_raised
 from noria.jail.python_versions import OWN_VERSION
@@ -140,6 +139,8 @@ class NativeFunction:
         The worker that runs all calls, if there is only one.
     returns_prints
         Whether the calls' standard output returns with their results.
+    diagnostics
+        The script's loggers and warning filters.
 
     Raises
     ------
@@ -161,6 +162,7 @@ class NativeFunction:
         is_replicated: bool = False,
         sole_worker: SoleWorker | None = None,
         returns_prints: bool = False,
+        diagnostics: Diagnostics = NO_DIAGNOSTICS,
     ) -> None:
         if not callable(fn):
             raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
@@ -181,12 +183,12 @@ class NativeFunction:
         self._search = SecretSearch(self._builder.setup)
         sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if self._is_pool else fn
         self._function = pickle_long_first(sent, self.name, self._builder.origins)
-        self._filters = CallersFilters(NATIVE_RUNTIME)
+        self._diagnostics = diagnostics
         _warn_of_initargs(self._builder)
         self._parcels: list[Parcel] = []
         """The values whose code is in the image."""
         self._shared: _ImagePayload | None = None
-        self._late: LateState | None = None
+        self._late: LateGlobals | None = None
         self.is_at_start = False
         """Whether the next unit has a map's first items, which are encoded before ``map`` returns."""
 
@@ -203,9 +205,10 @@ class NativeFunction:
         given = (one if issubclass(type(one), CODE) else type(one) for one in chain.from_iterable(calls))
         found = {id(one): one for one in chain(code, given)}
         # A closure's data belongs to its item, and must not travel with every call.
-        early = [one for one in found.values() if is_global(one) or has_only_globals(one)]
+        early = [one for one in found.values() if is_global(one)]
+        early += [_without_data(one) for one in code if type(one) is FunctionType and not is_global(one)]
         early.sort(key=lambda one: (str(one.__module__), one.__qualname__))
-        self._late = LateState(self.name, reads_start=not calls or not all(map(is_global, code)))
+        self._late = LateGlobals(self.name, expects_late=not calls or not all(map(is_global, code)))
         self._parcels = [Parcel(early, f"an argument of {self.name}", self._builder.origins)]
 
     def freeze(self) -> None:
@@ -233,12 +236,8 @@ class NativeFunction:
             self._parcels = [self._function, *arguments, *self._parcels]
             self._shared = self._share(self._builder.build(self._parcels))
             # A later item's string may name a module.
-            if (
-                self._late
-                and not self._late.start
-                and not LOCATORS.isdisjoint(self._shared.image.reach.names)
-            ):
-                self._late = LateState(self.name, reads_start=True)
+            if self._late and not LOCATORS.isdisjoint(self._shared.image.reach.names):
+                self._late = LateGlobals(self.name, expects_late=True)
         return self._shared
 
     def _extended(self, first: ModuleImage, arguments: Parcel) -> _ImagePayload:
@@ -247,7 +246,7 @@ class NativeFunction:
             code = [one for one in image.reach.code if id(one) not in first.reach.numbers]
             added = set(image.reach.variables).difference(first.reach.variables)
             bound = {(one.module, one.name): namespace(sys.modules.get(one.module)) for one in added}
-            self._late.check(code, bound, image.reach.names - first.reach.names)
+            self._late.check(bound, code)
         return self._share(image)
 
     def _share(self, image: ModuleImage) -> _ImagePayload:
@@ -271,7 +270,7 @@ class NativeFunction:
             self._builder,
             self.name,
             image.data.left,
-            self._filters,
+            self._diagnostics,
             image.needs.requirements,
             code=image.reach.code,
             imports=tuple(sorted(image.reach.imports)),
@@ -346,6 +345,7 @@ class NativeFunction:
             self._is_replicated,
             self._builder.pool,
             self._returns_prints,
+            (self._diagnostics.loggers, self._diagnostics.filters),
         )
         packer = PicklePacker()
         long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]
@@ -397,6 +397,14 @@ class _ImagePayload:
     may_vary: bool
 
 
+def _without_data(function: FunctionType) -> FunctionType:
+    """Return a function that leads to the same globals as this one, and holds no data of its own."""
+    if not (function.__closure__ or function.__defaults__ or function.__kwdefaults__ or vars(function)):
+        return function
+    cells = tuple(CellType() for _ in function.__code__.co_freevars)
+    return FunctionType(function.__code__, function.__globals__, closure=cells)
+
+
 def _numbers(parcel: Parcel, image: ModuleImage) -> list[int]:
     return [image.reach.numbers[id(root)] for root in parcel.roots]
 
@@ -427,17 +435,16 @@ def _decode(
     builder: ImageBuilder,
     name: str,
     left: list[str],
-    filters: CallersFilters,
+    diagnostics: Diagnostics,
     requirements: Requirements,
     stdout: bytes,
     report: CallReport = NO_REPORT,
     /,
     **options: Any,
 ) -> Any:
+    diagnostics.forward(report.text)
     check_lookups(report.files().inputs([]) if left else [], left, builder, has_raised=has_raised(stdout))
     check_misses(report.misses, builder, name, has_raised=has_raised(stdout))
-    filters.check(name, report.text)
-    warn_of_handlers(name, options["code"], report.text)
     try:
         return decode_output(stdout, folders=builder.origins.code_folders, **options)
     except (ImportError, NameError) as error:

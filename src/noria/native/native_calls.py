@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
+from noria.client.diagnostics import Diagnostics
 from noria.client.dispatch.backend import Items, MapUnit
 from noria.client.dispatch.workers import units_per_process
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
@@ -224,6 +225,7 @@ class NativeCalls:
             is_replicated=self.options.replicas not in (None, 1),
             sole_worker=self.sole_worker,
             returns_prints=self.returns_prints,
+            diagnostics=Diagnostics.of_script(),
         )
 
     def prepare_map(

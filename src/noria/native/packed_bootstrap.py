@@ -21,7 +21,9 @@ PACKAGES: Final = {
         "results runner saves script_changes segments settings storages systems tensors zone"
     ),
     "noria.work": "foreign_errors frequency_names restore_guest science_forms watch_guest",
-    "noria.work.carried": "folder_link globals_guest lookup_guest object_guest print_guest results_guest",
+    "noria.work.carried": (
+        "diagnostics_guest folder_link globals_guest lookup_guest object_guest print_guest results_guest"
+    ),
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"

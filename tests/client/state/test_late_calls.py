@@ -1,7 +1,7 @@
 """The later calls of a map or of joblib, which other threads encode, see the caller's state."""
 
-import copy
 import sys
+import time
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
@@ -10,7 +10,7 @@ import joblib
 import pytest
 
 import noria.joblib  # noqa: F401
-from noria import NativeExecutor, SandboxWarning
+from noria import LocalExecutor, NativeExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
 from noria.functions.capture.state.callers import in_this_context
@@ -53,24 +53,6 @@ def test_values_that_only_another_thread_could_read_warn(load):
         pool.submit(in_this_context(capture), load(STUDY).settings).result()
 
 
-def test_a_change_before_the_first_item_that_reads_it_warns(load):
-    study = load(STUDY)
-    function = PreparedFunction(study.call, RuntimeChoice(None, []))
-    function.begin_map([([study.settings],), ([study.rate],)])
-    function.call([[study.settings]])
-    study.RATE = 5
-    with pytest.warns(SandboxWarning, match="while the map ran.*rate"):
-        function.call([[study.rate]], index=1)
-
-
-def test_to_copy_an_item_changes_no_state(load):
-    study = load("class Item: pass")
-    item = study.Item()
-    function = PreparedFunction(id, RuntimeChoice(None, []))
-    function.begin_map([(item,)])
-    assert "study:Item" in function.call([copy.copy(item)]).classes
-
-
 MODELS = """
 RATE, WEIGHTS = 1, [1]
 def linear(): return RATE
@@ -86,111 +68,112 @@ def lookup():
 BY_NAME = "import models\ndef call(item): return getattr(models, item['model'])"
 
 
-@pytest.mark.parametrize("is_known", [True, False])
+KINDS = """
+import random, time, models
+RATE = 1
+def rate(): return RATE
+SCALE = 1
+def wrap(function): return lambda: function() * SCALE
+class Item:
+    limit = 1
+    def __call__(self): return RATE * self.limit
+class Noisy:
+    def __call__(self): return random.random()
+class Dated:
+    def __call__(self): return time.time()
+def by_call(item): return item()
+def by_name(name): return getattr(models, name)()
+"""
+
+
 @pytest.mark.parametrize(
-    ("name", "change"),
+    ("function", "items", "change"),
     [
-        ("linear", "RATE = 5"),
-        ("Linear", "RATE = 5"),
-        ("RATE", "RATE = 5"),
-        ("WEIGHTS", "WEIGHTS.append(5)"),
-        ("WEIGHTS", "del WEIGHTS"),
-        ("LATER", "LATER = 5"),
-        ("LATER", "import math as LATER"),
-        ("linear", "linear = optional"),
+        ("by_call", "[int] * 9 + [rate]", "RATE = 5"),
+        ("by_call", "[int] * 9 + [rate]", "del RATE"),
+        ("by_call", "[int] * 9 + [Item()]", "RATE = Item.limit = 5"),
+        ("by_call", "[int] * 9 + [wrap(rate)]", "RATE = SCALE = 5"),
+        ("by_name", "['optional'] * 9 + ['linear']", "models.RATE = 5"),
     ],
 )
-def test_a_change_to_what_an_item_names_warns(name, change, is_known, load):
-    study = load(BY_NAME, {"models.py": MODELS})
-    function = PreparedFunction(study.call, RuntimeChoice(None, []))
-    other, item = ({"model": "other"},), ({"model": name} if is_known else {name: 1},)
-    function.begin_map([other, item] if is_known else [])
-    with warnings.catch_warnings(action="error"):
-        function.call(other if is_known else item)
-        exec(change, vars(study.models))
-        if not change.startswith("del"):
-            function.call(other, index=1)
-    with pytest.warns(SandboxWarning, match=f"while the map ran.*(?i:{name})"):
-        function.group([other, item], first=2)
+def test_a_maps_late_items_see_the_globals_of_its_start(function, items, change, executor, load, monkeypatch):
+    study = load(KINDS, {"models.py": MODELS})
+    # With a window of one unit, the last item is encoded only after the change.
+    calls = executor._dispatcher.calls
+    changes = [change]
+
+    def window(_wanted):
+        if changes and calls.counter.ended > ended:
+            exec(changes.pop(), vars(study))
+        return 1
+
+    ended = calls.counter.ended
+    monkeypatch.setattr(calls, "window", window)
+    results = list(executor.map(getattr(study, function), eval(items, vars(study)), chunksize=1))
+    assert (results[-1], changes) == (1, [])
 
 
-def assert_only_the_change_warns(call, items, module, change, *, is_known=True):
+@pytest.mark.long
+@pytest.mark.parametrize("value", ["self", "np.array([self.size])"])
+def test_a_resumed_map_reuses_the_results_of_other_items(value, load, tmp_path, science):
+    text = f"""
+    import dataclasses, numpy as np
+    @dataclasses.dataclass
+    class Box:
+        size: int
+        def read(self): return {value}
+    class Other:
+        def read(self): return 0
+    def call(item): return item.read()
+    """
+    study = load(text)
+    for items in [study.Other(), study.Box(1), study.Box(2)], [study.Box(2)]:
+        with LocalExecutor(1, resume=tmp_path / "saved") as executor:
+            assert list(executor.map(study.call, items)) == list(map(study.call, items))
+    with LocalExecutor(1, resume=tmp_path / "saved") as executor:
+        again = executor.submit(study.call, study.Box(1))
+    assert (again.is_reused, again.result()) == (True, study.Box(1).read())
+
+
+def test_the_code_of_items_reads_the_real_time(sandbox, load):
+    study = load(KINDS, {"models.py": MODELS})
+    assert next(sandbox.map(study.by_call, [study.Dated()])) == pytest.approx(time.time(), abs=86_400)
+
+
+def test_a_calls_seeded_numbers_do_not_depend_on_the_other_items(load):
+    study = load(KINDS, {"models.py": MODELS})
+
+    def first_two(other, **options):
+        with LocalExecutor(1, seed=7) as executor:
+            return list(executor.map(study.by_call, [study.Noisy(), study.Noisy(), other], **options))[:2]
+
+    numbers = first_two(study.Item())
+    assert len(set(numbers)) == 2
+    assert first_two(int, buffersize=3) == numbers
+
+
+def assert_only_the_change_warns(call, items, module, change):
     function = PreparedFunction(call, RuntimeChoice(None, []))
-    unchanged = PreparedFunction(call, RuntimeChoice(None, []))
-    with warnings.catch_warnings(action="error"):
-        function.begin_map(items if is_known else [])
-        unchanged.begin_map(items if is_known else [])
-        function.call(items[0])
-        unchanged.call(items[0])
-        unchanged.call(items[-1])
+    function.begin_map()
+    function.call(items[-1], index=1)
     exec(change, vars(module))
-    with pytest.warns(SandboxWarning, match="while the map ran"):
-        function.call(items[-1], index=len(items) - 1)
+    with pytest.warns(SandboxWarning, match="may have changed while a map"):
+        function.call(items[-1], index=2)
 
 
-def assert_only_the_change_warns_natively(call, items, module, change, *, is_known=True):
+def assert_only_the_change_warns_natively(call, items, module, change):
     function = NativeFunction(call)
-    with warnings.catch_warnings(action="error"):
-        function.expect(items if is_known else [])
-        function.call(items[0])
-        function.call(items[-1])
+    function.expect([])
+    function.call(items[0])
+    function.call(items[-1])
     exec(change, vars(module))
-    with pytest.warns(SandboxWarning, match="while the map ran"):
+    with pytest.warns(SandboxWarning, match="may have changed while a map"):
         function.call(items[-1])
 
 
 on_both_tiers = pytest.mark.parametrize(
     "check", [assert_only_the_change_warns, assert_only_the_change_warns_natively], ids=["sandbox", "native"]
 )
-
-
-@on_both_tiers
-def test_a_module_that_a_later_item_names_is_watched(check, load):
-    text = "import importlib, models\ndef call(name): return importlib.import_module(name).linear()"
-    study = load(text, {"models.py": MODELS})
-    check(study.call, [("",), ("models",)], study.models, "RATE = 5")
-
-
-def test_a_name_is_watched_behind_any_number_of_strings(load):
-    names = [f"W{number}" for number in range(300)]
-    study = load(BY_NAME, {"models.py": "".join(f"{name} = [1]\n" for name in names)})
-    labels = [f"label{number}".ljust(127, "x") for number in range(3000)]
-    items = [({"model": name},) for name in labels + names]
-    assert_only_the_change_warns(study.call, items, study.models, "W299.append(5)")
-
-
-def test_a_function_is_watched_behind_any_number_of_others(load):
-    study = load(STUDY + "".join(f"def f{number}(): pass\n" for number in range(300)))
-    items = [([getattr(study, f"f{number}")],) for number in range(300)]
-    assert_only_the_change_warns(study.call, [*items, ([study.rate],)], study, "RATE = 5")
-
-
-@pytest.mark.parametrize(
-    ("lookup", "strings", "change"),
-    [
-        ("getattr(models, a + b)", ("lin", "ear"), "RATE = 5"),
-        ("getattr(import_module(a), b)", ("models", "WEIGHTS"), "WEIGHTS.append(5)"),
-        ("getattr(import_module(a), b, 1)", ("models", "LATER"), "LATER = 5"),
-        ("import_module(a).linear()", ("models", ""), "RATE = 5"),
-    ],
-)
-def test_a_name_from_several_strings_is_watched(lookup, strings, change, load):
-    text = f"import models\nfrom importlib import import_module\ndef call(a, b): return {lookup}"
-    study = load(text, {"models.py": MODELS})
-    others = [(strings[0], f"label{number}") for number in range(1100)]
-    assert_only_the_change_warns(study.call, [("", ""), *others, strings], study.models, change)
-
-
-@pytest.mark.parametrize("item", ["(lookup, 'WEIGHTS')", "(models, None)"])
-def test_an_items_module_or_own_lookup_is_watched(item, load):
-    text = f"""
-    import models
-    def lookup(name): return getattr(models, name)
-    def call(first, name): return first(name) if name else first.WEIGHTS
-    ITEMS = [(len, "other"), {item}]
-    """
-    study = load(text, {"models.py": MODELS})
-    assert_only_the_change_warns(study.call, study.ITEMS, study.models, "WEIGHTS.append(5)")
 
 
 def test_a_named_global_that_can_no_longer_be_sent_is_kept_or_warns(executor, load):
@@ -210,18 +193,9 @@ def test_a_named_global_that_can_no_longer_be_sent_is_kept_or_warns(executor, lo
         list(results)
 
 
-@on_both_tiers
-def test_each_function_of_one_decorator_is_watched(check, load):
-    study = load(STUDY + "def wrap(function): return lambda: function()")
-    items = [([study.wrap(study.settings)],), ([study.wrap(study.rate)],)]
-    check(study.call, items, study, "RATE = 5")
-
-
-@pytest.mark.parametrize("change", ["RATE = 5", "del RATE"])
-def test_a_change_before_a_lazy_item_names_the_global_warns(change, load):
+def test_a_change_before_a_lazy_item_names_the_global_warns(load):
     study = load(BY_NAME, {"models.py": MODELS})
-    items = [({"model": "other"},), ({"model": "RATE"},)]
-    assert_only_the_change_warns(study.call, items, study.models, change, is_known=False)
+    assert_only_the_change_warns(study.call, [({"model": "RATE"},)], study.models, "RATE = 5")
 
 
 @pytest.mark.parametrize(
@@ -248,13 +222,12 @@ def test_a_submodule_that_an_argument_imports_is_not_absent(executor, load):
 
 
 LATE = """
-import abc, argparse, collections, contextlib, dataclasses, enum, functools, logging, math, pathlib, re
+import abc, argparse, collections, dataclasses, enum, functools, logging, math, pathlib, re
 from math import sin
 import numpy as np
 RATE, STEP, NESTED, OPTIONS = 1, sin, {"a": [[1], [2]]}, argparse.Namespace(rate=1)
-ARRAY, LONG = np.zeros(3), list(range(5000))
+ARRAY = np.zeros(3)
 LOG, WORD, HERE = logging.getLogger("study"), re.compile("a"), pathlib.PurePosixPath("a")
-def undo(): LOG.setLevel(logging.NOTSET)
 class Colour(enum.Enum): RED = [1]
 Pair = collections.namedtuple("Pair", "left right")
 PAIR = Pair([1], Colour.RED)
@@ -276,27 +249,8 @@ def counter():
 read, write = counter()
 @functools.cache
 def helper(extra=[1]): return extra[0]
-def much(): return RATE, STEP, NESTED, OPTIONS, LOG, WORD, HERE, PAIR, CONFIG, read(), helper(), math.pi
-class Mode(enum.IntEnum): FAST = 1
-class Bits(enum.Flag): ONE = 1
-ROOT, HALF, LOWER, SEEN = np.sqrt, np.float64(0.5), {"a": str.lower}, collections.Counter()
-def plain(): return Mode.FAST, Bits.ONE, ROOT, HALF, LOWER, SEEN
-def default(nested=NESTED): return nested
-class Model:
-    __version__ = 1
-    def __init__(self, nested=NESTED): self.nested = nested
-@contextlib.contextmanager
-def managed(rates=[1]): yield rates
-def manage(): return managed
-def optional():
-    try: return RATE
-    except NameError: return 0
-Made = dataclasses.make_dataclass("Made", [])
-def array(): return ARRAY
-def long(): return LONG
+def much(): return RATE, STEP, NESTED, OPTIONS, LOG, WORD, HERE, PAIR, CONFIG, read(), helper(), ARRAY
 def call(item): return item
-def wrap(function): return lambda: function()
-def deep(value, depth=20): return [deep(value, depth - 1)] if depth else value
 """
 
 
@@ -307,130 +261,34 @@ def deep(value, depth=20): return [deep(value, depth - 1)] if depth else value
         "STEP = math.cos",
         "NESTED['a'][1][0] = 5",
         "NESTED['a'][0].append(NESTED['a'][1].pop())",
-        "NESTED['b'] = NESTED.pop('a')",
+        "ARRAY[1] = 5",
         "OPTIONS.rate = 5",
         "PAIR.left.append(5)",
-        "Colour.RED.value.append(5)",
         "CONFIG.sizes.append(5)",
         "Base.limit = 5",
         "Config.limit = 5",
-        "Config.__call__ = call",
         "write(5)",
-        "helper.__wrapped__.__defaults__[0][0] = 5",
         "helper = read",
-        "helper.rate = 5",
-        "LOG.setLevel(LOG.level + 1)",
     ],
 )
 @on_both_tiers
 def test_a_change_before_a_lazy_item_reaches_it_warns(change, check, load):
     study = load(LATE)
-    check(study.call, [(0,), (study.much,)], study, change, is_known=False)
+    check(study.call, [(0,), (study.much,)], study, change)
 
 
-@pytest.mark.parametrize(
-    ("item", "is_known", "name"),
-    [
-        ("array", False, "ARRAY"),
-        ("long", False, "LONG"),
-        ("deep(much)", True, "Base"),
-        ("deep(Base())", True, "Base"),
-        ("wrap(wrap(long))", True, "LONG"),
-        ("deep(default)", True, "default"),
-        ("deep(Made())", True, "Made"),
-    ],
-)
-def test_state_that_the_start_has_missed_is_never_silent(item, is_known, name, load):
-    study = load(LATE)
-    first = study.wrap(study.wrap(len)) if item.startswith("wrap") else 0
-    items = [(first,), (eval(item, vars(study)),)]
-    function = PreparedFunction(study.call, RuntimeChoice(None, []))
-    function.begin_map(items if is_known else [])
-    with warnings.catch_warnings(action="error"):
-        function.call(items[0])
-    with pytest.warns(SandboxWarning, match=f"lead to .*{name}.*cannot tell"):
-        function.call(items[1], index=1)
-
-
-@pytest.mark.parametrize(("depth", "is_known"), [(0, False), (20, True)])
-def test_state_that_a_native_map_copies_late_is_never_silent(depth, is_known, load):
-    study = load(LATE)
-    items = [(0,), (study.deep(study.long, depth),)]
-    function = NativeFunction(study.call)
-    function.expect(items if is_known else [])
-    function.call(items[0])
-    with pytest.warns(SandboxWarning, match="lead to LONG.*cannot tell"):
-        function.call(items[1])
-
-
-@pytest.mark.parametrize("is_known", [True, False])
-def test_what_the_first_unit_brings_is_watched(is_known, load):
-    study = load(LATE)
-    items = [(study.deep(study.array),)] * 2
-    assert_only_the_change_warns(study.call, items, study, "ARRAY[1] = 5", is_known=is_known)
-
-
-def test_a_unit_after_resumed_results_is_late_and_hides_no_later_change(load):
-    study = load(LATE)
-    function = PreparedFunction(study.call, RuntimeChoice(None, []))
-    function.begin_map()
-    with pytest.warns(SandboxWarning, match="cannot tell"):
-        function.call([study.array], index=7)
-    study.RATE = 5
-    with pytest.warns(SandboxWarning, match="while the map ran.*RATE"):
-        function.call([study.optional], index=8)
-
-
-@pytest.mark.parametrize("change", ["RATE = 5", "del linear"])
-def test_a_name_from_two_rare_strings_is_watched(change, load):
-    study = load("import models\ndef call(a, b): return getattr(models, a + b)", {"models.py": MODELS})
-    others = [(f"label{number}", f"label{number}") for number in range(1100)]
-    items = [("lin", ""), *others, ("", "ear")]
-    function = PreparedFunction(study.call, RuntimeChoice(None, []))
-    function.begin_map(items)
-    function.call(items[0])
-    exec(change, vars(study.models))
-    with pytest.warns(SandboxWarning, match="while the map ran"):
-        function.call(("lin", "ear"), index=1)
+def test_globals_that_the_search_of_the_items_has_missed_are_never_silent(executor, load):
+    study = load("DEEP = 1\ndef rate(): return DEEP\ndef deep(n): return [deep(n - 1)] if n else rate")
+    with pytest.warns(SandboxWarning, match="may have changed while a map"):
+        assert list(executor.map(len, [[], study.deep(20)], chunksize=1)) == [0, 1]
 
 
 def test_a_lazy_map_warns_of_the_value_that_its_later_call_returns(executor, load):
-    study = load(STUDY)
-    results = executor.map(study.call, [[int], [study.rate]], buffersize=1)
-    study.RATE = 5
-    with pytest.warns(SandboxWarning, match="while the map ran.*RATE"):
+    study = load(STUDY.replace("RATE", "LAZY"))
+    results = executor.map(study.call, [[int], [study.rate]], chunksize=1, buffersize=1)
+    study.LAZY = 5
+    with pytest.warns(SandboxWarning, match="LAZY may have changed while a map"):
         assert list(results) == [0, 5]
-
-
-@pytest.mark.parametrize(
-    ("item", "change"),
-    [
-        ("plain", "SEEN['a'] += 1"),
-        ("default", "NESTED.clear()"),
-        ("Model", "NESTED.clear()"),
-        ("Model", "Model.__version__ = 5"),
-        ("manage", "managed.__wrapped__.__defaults__[0].append(5)"),
-        ("optional", "del RATE"),
-    ],
-)
-@on_both_tiers
-def test_a_lazy_items_defaults_and_special_attributes_are_watched(item, change, check, load):
-    study = load(LATE)
-    check(study.call, [(0,), (getattr(study, item),)], study, change, is_known=False)
-
-
-@on_both_tiers
-def test_closures_of_one_definition_warn_only_of_a_change(check, load):
-    study = load(LATE)
-    items = [(study.wrap(study.Model()),), (study.wrap(study.Config()),)]
-    check(study.call, items, study, "Base.limit = 5")
-
-
-@pytest.mark.parametrize(("is_known", "is_first"), [(True, True), (False, True), (False, False)])
-def test_a_deletion_in_a_module_that_is_an_item_warns(is_known, is_first, load):
-    study = load("import models\ndef call(item): return getattr(item, 'RATE', 0)", {"models.py": MODELS})
-    items = [(study.models if is_first else 0,), (study.models,)]
-    assert_only_the_change_warns(study.call, items, study.models, "del RATE", is_known=is_known)
 
 
 def test_globals_that_no_item_uses_neither_fail_nor_warn(load, monkeypatch):

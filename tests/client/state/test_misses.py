@@ -105,7 +105,7 @@ def test_a_map_warns_if_the_state_of_its_items_changes(sandbox, load):
     assert list(sandbox.map(study.call, [study.Item(), study.Item()])) == [1, 1]
     results = sandbox.map(study.call, [study.Item() for _ in range(3)], buffersize=1)
     study.RATE = 5
-    with pytest.warns(SandboxWarning, match="while the map ran.*Item"):
+    with pytest.warns(SandboxWarning, match="RATE may have changed while a map"):
         assert list(results) == [1, 5, 5]
 
 

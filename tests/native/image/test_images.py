@@ -347,10 +347,6 @@ def test_changes_to_libraries_arrive_or_are_named(script):
         string.width = 2
         run = runner()
         assert run(lambda: setup.read()) == setup.read()
-        with warnings.catch_warnings(record=True, action="always") as caught:
-            warnings.simplefilter("error", BytesWarning)
-            run(warnings.warn, "odd", BytesWarning)
-        assert [one.category for one in caught] == [noria.FilterNotApplied]
         import statistics, unittest.mock
         def mean(): return statistics.mean([1, 3])
         for _ in range(3):

@@ -4,8 +4,7 @@ A call may run on several miners and in several attempts, and each sends its log
 user should see every line once. `call_log.py` joins these sources into one log for each future, and
 `lines.py` cuts it into printable lines. `publisher.py` prints them and passes them to `store.py`, which keeps
 the latest in the journal, the user's local database of jobs. `following.py` reads them there for other
-processes. `repeats.py` keeps equal warnings off the terminal. `handlers.py` warns if a call's messages miss
-one of the script's log files.
+processes. `repeats.py` keeps equal warnings off the terminal.
 
 With ``logs="stdout"``, a call's standard output is no part of its log, and `standard_output.py` writes it to
 the script's. `publisher.py` decides when to suggest that option.

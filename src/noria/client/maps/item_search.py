@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from itertools import chain
 from types import FunctionType, ModuleType
@@ -15,20 +14,34 @@ DEPTH_MAX: Final = 8
 PARTS_MAX: Final = 1 << 20
 """The search goes no deeper than a level with so many objects."""
 NAME_LENGTH_MAX: Final = 127
+BATCH_ITEMS: Final = 256
+"""Searching so many items together costs little more than searching one."""
 CODE: Final = (type, FunctionType)
 OPAQUE: Final = (*CODE, ModuleType)
 
 
-def strings_in(items: Sequence[object]) -> Counter[str]:
-    """Count the strings among the items and their parts that may be names."""
-    counts: Counter[str] = Counter()
+def strings_in(items: Sequence[object]) -> list[str]:
+    """Return the distinct strings among the items and their parts that may be names."""
+    found: set[str] = set()
     for level in _levels(items):
         # The garbage collector does not list a dictionary's keys if all of them are strings.
         dictionaries = {id(one): one for one in level if issubclass(type(one), dict)}
         keys = map(list, map(dict.keys, dictionaries.values()))
-        strings = (one for one in chain(level, *keys) if type(one) is str)
-        counts.update(text for text in strings if len(text) <= NAME_LENGTH_MAX and text.isascii())
-    return counts
+        found.update(one for one in chain(level, *keys) if type(one) is str)
+    return sorted(text for text in found if len(text) <= NAME_LENGTH_MAX and text.isascii())
+
+
+def with_new_code(items: Sequence[tuple[Any, ...]]) -> Iterator[tuple[Any, ...]]:
+    """Yield the items that hold some of the user's code which no earlier item holds."""
+    missing = set(map(definition_of, code_in(items)))
+    for first in range(0, len(items) if missing else 0, BATCH_ITEMS):
+        batch = items[first : first + BATCH_ITEMS]
+        for item in () if missing.isdisjoint(map(definition_of, code_in(batch))) else batch:
+            if new := missing.intersection(map(definition_of, code_in([item]))):
+                missing -= new
+                yield item
+            if not missing:
+                return
 
 
 def code_in(items: Sequence[object]) -> list[object]:

@@ -237,8 +237,6 @@ class FunctionCapture:
     """The names that the function's walk has searched modules for."""
     present: Mapping[str, frozenset[str]] = state(dict, inherit=dict, truncate=False)
     """The names of each searched module's globals at the end of the function's walk."""
-    named: NamedGlobals = state(dict, inherit=None, truncate=True)
-    """The sent globals that this walk's strings name, and the modules that it uses as values."""
 
     def __post_init__(self) -> None:
         self.seen = Seen(self.hints.shared)
@@ -570,7 +568,6 @@ class FunctionCapture:
         check_origin(f"module {name}", name, self.guest, needed_by)
         if is_sent_as_source(name, self.guest):
             self.module_values.append((module, needed_by))
-            self.named["", name] = {name: module}
             return self.user_module(name, needed_by)
         if name in ("dbm", "fcntl"):
             # The runtime cannot import it yet. `disk_guest` fills it before the call.

@@ -1,4 +1,4 @@
-"""Add the steps that observe a call: they report changed globals, and what `gaps` finds.
+"""Add the steps that observe a call: they report changed globals, log records, and what `gaps` finds.
 
 They follow the steps of a call's arguments and of its random stream, so they change neither its numbers nor
 its identity in a resume folder.
@@ -17,6 +17,8 @@ from noria.functions.preludes.bytecode import call_steps, executing, module_step
 from noria.work.guest.container import MAX_ARCHIVE_BYTES, Step
 from noria.work.science_guest import layout
 
+DIAGNOSTICS: Final = "noria_diagnostics"
+
 
 class _Observation(NamedTuple):
     """What one unit observes: the globals of `modules`, and the `subjects` of `gaps`."""
@@ -24,13 +26,17 @@ class _Observation(NamedTuple):
     modules: frozenset[str]
     has_initializer: bool
     subjects: frozenset[str]
+    diagnostics: tuple[tuple[object, ...], tuple[object, ...]]
+    """The loggers and the warning filters for `diagnostics_guest`."""
 
 
-def observed(call: Call, subjects: frozenset[str]) -> Call:
+def observed(call: Call, subjects: frozenset[str], filters: tuple[object, ...] = ()) -> Call:
     """Return a call or a group that observes its changeable modules and `subjects`, if it has room."""
-    if not (call.changeable or subjects):
+    if not (call.changeable or subjects or call.loggers or filters):
         return call
-    observation = _Observation(call.changeable, call.setup.initializer is not None, subjects)
+    observation = _Observation(
+        call.changeable, call.setup.initializer is not None, subjects, (call.loggers, filters)
+    )
 
     def extended(arguments: bytes, *, installs: bool) -> bytes:
         return archive.append_steps(
@@ -50,10 +56,13 @@ def observed(call: Call, subjects: frozenset[str]) -> Call:
 @lru_cache(maxsize=64)
 def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[Step, ...]:
     """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
-    modules, has_initializer, subjects = observation
+    modules, has_initializer, subjects, diagnostics = observation
     steps: tuple[Step, ...] = ()
+    if any(diagnostics) and installs:
+        steps += module_steps(first, DIAGNOSTICS, executing(DIAGNOSTICS, "diagnostics_guest"))
+        steps += call_steps(first + len(steps), DIAGNOSTICS, "install", *diagnostics)
     if modules and installs:
-        steps += installation(first)
+        steps += installation(first + len(steps))
     if modules:
         steps += watching(first + len(steps), modules, has_initializer)
     if subjects and installs:

@@ -71,6 +71,8 @@ class Facts(NamedTuple):
     """The number of the pool for which the process keeps the script's globals; 0 for none."""
     returns_prints: bool
     """Whether the calls' standard output returns with the result, and not in the log."""
+    diagnostics: tuple[tuple[Any, ...], tuple[Any, ...]]
+    """The loggers and the warning filters for `diagnostics_guest`."""
 
 
 def split(rest: bytes) -> Sections:

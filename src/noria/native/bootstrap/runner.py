@@ -10,8 +10,10 @@ import random
 import sys
 import threading
 import traceback
+import warnings
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from types import FunctionType
@@ -57,6 +59,7 @@ from noria.native.bootstrap.reuse import LoadHistory, ScriptValues, WorkerValues
 from noria.native.bootstrap.script_changes import ScriptChanges
 from noria.native.bootstrap.segments import open_pickles
 from noria.native.bootstrap.zone import set_zone
+from noria.work.carried import diagnostics_guest
 
 IMAGE: Final = Path(FOLDER, "image")
 """The running call's sections without its function and arguments, for the Python processes that it starts."""
@@ -85,6 +88,9 @@ class Runner:
         self._changes = ScriptChanges()
         self._pool = 0
         self._returns_prints = False
+        self._filters: tuple[Any, ...] = ()
+        self._own_filters: list[Any] = []
+        """The warning filters that the initializer has added, which come before the script's."""
         self._is_spoilt = False
         """Whether the pool's globals show the effects of calls that will run again."""
         self._script_values: ScriptValues | None = None
@@ -124,11 +130,23 @@ class Runner:
                 for loader in loaders:
                     loader.note_start(start)
         output = printing.collecting() if self._returns_prints else printing.reporting()
-        with output, torch_modes.applied(modes):
+        with output, torch_modes.applied(modes), self._filtering():
             if _is_batch(function):
                 calls = [(run, printing.in_turns(tasks), *rest) for run, tasks, *rest in calls]
             values = [function(*positional, **named) for positional in printing.in_turns(calls)]
         return values if is_chunk else values[0]
+
+    @contextmanager
+    def _filtering(self) -> Iterator[None]:
+        """Apply the script's warning filters to the calls, and not to the imports that precede them."""
+        if entries := diagnostics_guest.filters_from(self._filters):
+            entries = [*self._own_filters, *entries]
+            diagnostics_guest.add_filters(entries)
+        try:
+            yield
+        finally:
+            if entries:
+                diagnostics_guest.remove_filters(entries)
 
     def _call_without_gradients(
         self, sections: Sections, function: Any, arguments: Any, modes: dict[str, Any]
@@ -248,6 +266,8 @@ class Runner:
             self._script_values = None
         facts, wanted = self.load_image(sections)
         self._returns_prints = facts.returns_prints
+        loggers, self._filters = facts.diagnostics
+        diagnostics_guest.print_records(loggers)
         self._units += 1
         if 0 < facts.units_max <= self._units:
             _end_process_after_unit()
@@ -290,12 +310,14 @@ class Runner:
         self, initializer: Callable[..., object], given: Any, wanted: dict[str, Any], facts: Facts
     ) -> None:
         argv = list(sys.argv)
+        filters = {id(one): one for one in warnings.filters}
         try:
             with self._layers.initialising():
                 initializer(*given)
         except BaseException as error:
             error.add_note("The executor's initializer raised this, so the call did not run.")
             raise
+        self._own_filters = [one for one in warnings.filters if id(one) not in filters]
         self._worker_values = None
         for loader in self._layers.loaders(is_kept=True):
             loader.note_initializer()

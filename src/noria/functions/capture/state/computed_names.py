@@ -23,7 +23,7 @@ CASES: Final = frozenset({"lower", "upper"})
 LABEL: Final = "a computed name"
 
 NamedGlobals: TypeAlias = dict[tuple[str, str], dict[str, Any]]
-"""The dictionary that holds each (module, name). A module itself is ("", name)."""
+"""The dictionary that holds each (module, name)."""
 
 
 def computed_lookups(summary: CaptureSummary) -> set[CodeBehaviour]:
@@ -54,8 +54,6 @@ def send_computed_names(summary: CaptureSummary) -> None:
             is_wanted = (home, name) not in graph.bound and not graph.was_absent(home, name)
             if is_wanted and is_new(graph, "global", home, name):
                 _send(summary, f"{home}.{name}", partial(_bind, summary, names, home, name))
-            if (home, name) in graph.bound:
-                graph.named[home, name] = names
 
 
 def send_lazy_attributes(summary: CaptureSummary) -> None:

@@ -35,7 +35,7 @@ class CaptureOptions:
     is_seeded
         Whether the executor has a seed.
     ignored_attribute
-        A class attribute to leave out, for `CapturedFunction.probe`.
+        A class attribute to leave out, for the fingerprints of ``resume``.
     is_pool
         Whether the calls are a `Pool`'s, whose values are copied as `pickle` would copy them.
     values_bytes_max

@@ -1,0 +1,112 @@
+"""Calls get the script's warning filters, and the script's handlers get the calls' log records."""
+
+import logging
+import warnings
+
+import pytest
+
+from noria import FilterNotApplied, LocalExecutor, NativeExecutor, SandboxWarning
+from noria.client import diagnostics
+from noria.client.diagnostics import Diagnostics, script_filters
+from noria.work.units.logs import clip
+
+pytestmark = pytest.mark.slow
+
+STUDY = """
+import logging, warnings
+class Doubt(UserWarning): pass
+def fit(number):
+    print("a print", end="")
+    logging.getLogger("study.fits").info("fit %d: 100 %%\\nconverged", number)
+    logging.getLogger("study.fits").debug("a detail")
+    logging.getLogger("elsewhere").warning("not for the file")
+def doubtful(kind=RuntimeWarning):
+    warnings.warn("too few samples", kind)
+    return 3
+def lenient(): warnings.simplefilter("ignore")
+"""
+
+
+@pytest.fixture
+def log_file(tmp_path):
+    logger = logging.getLogger("study")
+    handler = logging.FileHandler(tmp_path / "run.log")
+    handler.setFormatter(logging.Formatter("%(levelname)s %(name)s %(funcName)s:%(lineno)d %(message)s"))
+    logger.addHandler(handler)
+    logger.setLevel(logging.INFO)
+    yield tmp_path / "run.log"
+    logger.setLevel(logging.NOTSET)
+    logger.removeHandler(handler)
+    handler.close()
+
+
+@pytest.fixture
+def only_own_filters(monkeypatch):
+    monkeypatch.setattr(diagnostics, "script_filters", script_filters)
+    warnings.resetwarnings()
+
+
+def test_records_reach_the_scripts_file(executor, load, log_file):
+    list(executor.map(load(STUDY).fit, range(2), chunksize=2))
+    assert log_file.read_text() == "".join(
+        f"INFO study.fits fit:6 fit {n}: 100 %\nconverged\n" for n in (0, 1)
+    )
+
+
+def test_a_resumed_call_writes_no_record_again(load, log_file, tmp_path):
+    study = load(STUDY)
+    for _ in range(2):
+        with LocalExecutor(1, resume=tmp_path / "saved") as executor:
+            executor.submit(study.fit, 1).result()
+    assert log_file.read_text().count("converged") == 1
+
+
+def test_a_miners_record_is_only_text_and_a_cut_log_says_so(log_file):
+    Diagnostics.of_script().forward(clip(b"[ERROR|study.new|a.py:1|f] %s \x1b[2J\n" + b"x\n" * 50_000))
+    record, notice = log_file.read_text().splitlines()
+    assert record == r"ERROR study.new f:1 %s \x1b[2J"
+    assert "records may be missing" in notice
+    assert "study.new" not in logging.root.manager.loggerDict
+
+
+@pytest.mark.usefixtures("only_own_filters")
+def test_a_call_gets_the_filters_that_the_script_has_then(executor, load):
+    study = load(STUDY)
+    warnings.simplefilter("error", study.Doubt)
+    warnings.filterwarnings("error", "TOO few", RuntimeWarning)
+    for kind in RuntimeWarning, study.Doubt:
+        with pytest.raises(kind, match="too few samples"):
+            executor.submit(study.doubtful, kind).result()
+    assert executor.submit(study.doubtful, FutureWarning).result() == 3
+    warnings.simplefilter("ignore")
+    future = executor.submit(study.doubtful)
+    assert (future.result(), future.log) == (3, "")
+    warnings.resetwarnings()
+    future = executor.submit(study.doubtful)
+    assert (future.result(), "too few samples" in future.log) == (3, True)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("only_own_filters")
+def test_the_initializers_filter_comes_first(executor, load):
+    study = load(STUDY)
+    warnings.simplefilter("error", RuntimeWarning)
+    make = NativeExecutor.local if isinstance(executor, NativeExecutor) else LocalExecutor
+    with make(1, initializer=study.lenient) as lenient:
+        assert [lenient.submit(study.doubtful).result() for _ in range(2)] == [3, 3]
+
+
+@pytest.mark.usefixtures("only_own_filters")
+def test_the_filters_of_libraries_and_for_noria_are_not_sent():
+    warnings.filterwarnings("ignore", "numpy.dtype size changed")
+    warnings.simplefilter("ignore", DeprecationWarning)
+    warnings.simplefilter("error", SandboxWarning)
+    assert Diagnostics.of_script() == ((), ())
+
+
+@pytest.mark.usefixtures("only_own_filters")
+def test_a_filter_for_numpys_floating_point_warnings_is_reported():
+    warnings.simplefilter("error", RuntimeWarning)
+    strict = Diagnostics.of_script()
+    with pytest.warns(FilterNotApplied, match="no effect on floating-point arithmetic"):
+        strict.warn_of_floats()
