@@ -13,6 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.batch.inputs.errors import SummaryRow
+from noria.batch.inputs.reading import InputFormat, open_inputs
+from noria.primitives.differences import Allowed
 from noria.primitives.errors import OperationError
 from tests.batch.input_rows import ANY, calls, rows, values
 
@@ -143,9 +146,8 @@ def test_ordinary_text_gets_no_warning(tmp_path: Path, capsys: Any, cells: str) 
 @pytest.mark.parametrize(
     ("row", "count", "words"),
     [
-        ("Total,4", 3, "row 4 starts with 'Total'"),
-        ("Grand Total:,4", 3, "row 4 starts with 'Grand Total:'"),
-        ("All,4", 3, "row 4 starts with 'All'"),
+        ("Total Recall,7", 3, "row 4 starts with 'Total Recall'"),
+        ("All,7", 3, "row 4 starts with 'All'"),
         ("#c,4", 3, "row 4 starts with #"),
         ("# checked twice", 2, "row 4 is skipped as a comment"),
     ],
@@ -153,6 +155,15 @@ def test_ordinary_text_gets_no_warning(tmp_path: Path, capsys: Any, cells: str) 
 def test_rows_that_may_not_be_data(tmp_path: Path, capsys: Any, row: str, count: int, words: str) -> None:
     assert len(named(tmp_path, f"name,dose\na,1\nb,3\n{row}\n", "t.csv")) == count
     assert f"warning: t.csv: {words}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("rows", ["Total,4", "Grand Total:,5", "All,4", "Subtotal,4\nc,5", "Summe,4.001"])
+def test_a_row_that_sums_up_others_is_refused_unless_it_is_allowed(tmp_path: Path, rows: str) -> None:
+    table = f"name,dose\na,1\nb,3\n{rows}\n"
+    with pytest.raises(SummaryRow, match=r"t\.csv: row 4 starts with .*--allow SummaryRow"):
+        named(tmp_path, table, "t.csv")
+    with open_inputs(str(tmp_path / "t.csv"), None, InputFormat(allowed=Allowed.of("SummaryRow"))) as inputs:
+        assert len(list(inputs.calls)) == table.count("\n") - 1
 
 
 PIECES = [*' ,;\t\n\n"#[]{}:', "name", "dose", "1", "1.5", "NA", "nan", '"0"', '"data"', '"columns"']

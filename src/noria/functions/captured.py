@@ -37,7 +37,6 @@ from noria.functions.capture.large.stored import StoredValue
 from noria.functions.capture.origins import (
     CannotTravel,
     GuestModules,
-    ImportNotSent,
     NeedsScience,
     attribute_of,
     target_packages,
@@ -689,13 +688,6 @@ def _walk_until_stable(
             continue
         next_hints = graph.next_hints()
         if next_hints is None:
-            for module, needed_by in graph.skipped_imports:
-                warn(
-                    f"{module} is not sent because it is imported inside `try`, so the call may run the "
-                    "`except` branch and give a different result; import it outside `try` to require it, "
-                    f"or use only the fallback [needed by {needed_by}]",
-                    ImportNotSent,
-                )
             for notice in graph.notices:
                 warn(notice, SandboxWarning)
             return graph, data

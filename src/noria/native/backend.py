@@ -45,7 +45,7 @@ from noria.native.bootstrap.calls import CHUNK_BYTES_MAX
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.commands.packages import PackageOption
 from noria.native.commands.scripts import imported_by
-from noria.native.commands.slurm_advice import warn_of_slurm_scripts
+from noria.native.commands.slurm_advice import check_slurm_scripts
 from noria.native.dependencies.requirements import Requirements
 from noria.native.files.details import CallDetails, note_in_state
 from noria.native.files.hub_models import ModelVariables
@@ -321,7 +321,7 @@ class NativeBackend:
         call = self._model_variables.added_to(
             self._header(record, command=command, project=files.roots), files.models
         )
-        warn_of_slurm_scripts(call, files, is_command_line=self.is_command_line)
+        check_slurm_scripts(call, files, self.native.files.current.path, is_command_line=self.is_command_line)
         # A conda environment has its own Python, and a submitted script has chosen its packages.
         has_own = call.conda or call.driver
         imported = (

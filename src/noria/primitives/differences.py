@@ -27,6 +27,7 @@ NAMES: Final = (
     "RepeatedRandomNumbers",
     "SandboxWarning",
     "SlurmLinesIgnored",
+    "SummaryRow",
 )
 
 

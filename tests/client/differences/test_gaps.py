@@ -1,4 +1,4 @@
-"""A gap of the sandbox that changes a result causes a warning, and the same code without the gap none."""
+"""A gap of the sandbox that changes a result fails the call, and the same code without the gap succeeds."""
 
 import contextlib
 import hashlib
@@ -14,7 +14,7 @@ import pandas as pd
 import pytest
 from PIL import Image
 
-from noria import LocalExecutor, SandboxWarning
+from noria import ImportNotSent, LocalExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
 from noria.functions.captured import capture
@@ -52,20 +52,63 @@ def quiet_alarm():
         (lambda: hashlib.new("ripemd160"), "ripemd160"),
     ],
 )
-def test_a_caught_error_of_a_gap_warns(executor, action, gap):
-    with pytest.warns(SandboxWarning, match=f"the sandbox lacks .*{gap}.*test_gaps.py, line"):
-        assert executor.submit(succeeds, action).result() is False
+def test_a_caught_error_of_a_gap_fails_the_call(executor, action, gap):
+    with pytest.raises(SandboxWarning, match=f"the sandbox lacks .*{gap}.*test_gaps.py, line.*allow="):
+        executor.submit(succeeds, action).result()
 
 
 def test_a_function_among_the_arguments_is_observed_too(executor):
-    with pytest.warns(SandboxWarning, match="lacks signal.alarm"):
+    with pytest.raises(SandboxWarning, match=r"lacks signal\.alarm.*allow="):
         executor.submit(lambda action: action(), quiet_alarm).result()
 
 
-def test_a_gap_joins_the_other_warnings_of_a_call(executor):
-    with pytest.warns(SandboxWarning) as seen:
-        executor.submit(lambda: (quiet_alarm(), list({(1, 2), (3, 4)}))).result()
-    assert ["signal.alarm" in str(one.message) for one in seen] == [True, False]
+def test_an_allowed_gap_and_an_allowed_import_take_their_fallbacks():
+    with LocalExecutor(1, allow=[SandboxWarning, ImportNotSent]) as allowing:
+        assert allowing.submit(succeeds, lambda: signal.alarm(0)).result() is False
+        assert allowing.submit(dumped, "used").result() == "fallback"
+
+
+def dumped(how):
+    try:
+        import msgspec
+        from msgspec.json import encode
+
+        if how == "caught":
+            return encode(1)
+    except ImportError:
+        return "fallback"
+    if how == "used":
+        return encode(1)
+    return "present" if msgspec and not isinstance(how, msgspec.Struct) else "absent"
+
+
+def test_a_compiled_package_inside_try_fails_only_the_call_that_uses_it(executor):
+    assert executor.submit(dumped, "unused").result() == dumped("unused") == "present"
+    for how in "used", "caught":
+        with pytest.raises(ImportNotSent, match=r"uses msgspec\.json.*NativeExecutor.*allow="):
+            executor.submit(dumped, how).result()
+
+
+def test_a_pure_package_inside_try_is_sent_and_one_that_is_absent_here_is_not_missed(executor):
+    def newest(versions):
+        try:
+            import absent_everywhere  # noqa: F401
+        except ImportError:
+            try:
+                from packaging.version import Version
+            except ImportError:
+                return max(versions)
+            return max(versions, key=Version)
+
+    assert executor.submit(newest, ["1.9", "1.10"]).result() == "1.10"
+
+
+def test_a_scientific_package_inside_try_chooses_its_runtime():
+    def has_numpy():
+        with contextlib.suppress(ImportError):
+            import numpy  # noqa: F401
+
+    assert capture(has_numpy).runtime == "python-science"
 
 
 @pytest.mark.parametrize("action", [lambda: int("x"), lambda: {}[1], lambda: os.no_such_function()])
@@ -110,21 +153,18 @@ def image(kind):
 
 
 @pytest.mark.long
-def test_a_missing_codec_warns_and_a_damaged_image_does_not(science):
+def test_a_missing_codec_fails_the_call_and_a_damaged_image_does_not(science):
     with LocalExecutor(1, runtime=science) as executor:
         assert list(executor.map(is_intact, [image("PNG"), b"damaged"], chunksize=2)) == [True, False]
         with pytest.raises(OSError, match=r"lacks this codec.*native=True"):
             executor.submit(lambda data: Image.open(io.BytesIO(data)).tobytes(), image("JPEG")).result()
         for kind in ("JPEG", "WEBP"):
-            with pytest.warns(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
-                assert list(executor.map(is_intact, [image("PNG"), image(kind)], chunksize=2)) == [
-                    True,
-                    False,
-                ]
-            with pytest.warns(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
-                assert not executor.submit(is_writable, kind).result()
-        with pytest.warns(SandboxWarning, match="lacks a package that pandas.io.parquet needs"):
-            assert not executor.submit(succeeds, lambda: pd.DataFrame().to_parquet()).result()
+            with pytest.raises(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
+                list(executor.map(is_intact, [image("PNG"), image(kind)], chunksize=2))
+            with pytest.raises(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
+                executor.submit(is_writable, kind).result()
+        with pytest.raises(SandboxWarning, match=r"lacks a package that pandas\.io\.parquet needs"):
+            executor.submit(succeeds, lambda: pd.DataFrame().to_parquet()).result()
         for function, advice in [
             (lambda: image("WEBP"), "lacks this codec"),
             (lambda: Image.open(io.BytesIO(b"RIFF....WEBPVP8 ")), "does not know WebP"),
@@ -161,6 +201,17 @@ def until_elapsed():
         elapsed = watch() - start
 
 
+def by_helper():
+    def elapsed():
+        return watch() - start
+
+    start = watch()
+    left = 1
+    while left > 0:
+        spent = elapsed()
+        left = 0.01 - spent
+
+
 def spent_at_once():
     start = time.time()
     while True:
@@ -169,9 +220,9 @@ def spent_at_once():
             return
 
 
-@pytest.mark.parametrize("search", [until_deadline, until_date, until_elapsed, spent_at_once])
-def test_a_time_budget_warns(executor, search):
-    with pytest.warns(SandboxWarning, match="a time budget buys far fewer steps"):
+@pytest.mark.parametrize("search", [until_deadline, until_date, until_elapsed, spent_at_once, by_helper])
+def test_a_time_budget_fails_the_call(executor, search):
+    with pytest.raises(SandboxWarning, match=r"a time budget buys far fewer steps.*allow="):
         executor.submit(search).result()
 
 
@@ -185,3 +236,16 @@ def test_calls_that_only_time_themselves_do_not_warn(executor):
         return number
 
     assert list(executor.map(timed, range(4), chunksize=4)) == [0, 1, 2, 3]
+
+
+def test_a_loop_that_only_times_its_steps_keeps_its_result(executor):
+    def timed():
+        total = 0
+        for step in range(5):
+            start = time.perf_counter()
+            total += step if step > 1 else 0
+            print(time.perf_counter() - start)
+        return total
+
+    with pytest.warns(SandboxWarning, match="Durations are much longer"):
+        assert executor.submit(timed).result() == 9

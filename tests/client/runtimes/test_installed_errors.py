@@ -107,19 +107,19 @@ def test_an_error_in_a_copied_package_gives_both_remedies(script):
         with pytest.raises(ValueError, match=f"(?s)__spec__ is None.*{REMEDIES}"):
             executor.submit(script.template).result()
         assert not hasattr(executor.submit(script.own_error).exception(), "__notes__")
-        with pytest.warns(SandboxWarning, match=r"the method Survey\.cores, and a call has caught"):
-            assert executor.submit(script.Survey().ask, "cores").result() is None
+        with pytest.raises(SandboxWarning, match=r"the method Survey\.cores, and a call has caught.*allow="):
+            executor.submit(script.Survey().ask, "cores").result()
 
 
 @pytest.mark.long
-def test_a_whole_package_has_its_stubs_and_warns_of_a_lack_that_the_call_hides(script):
+def test_a_whole_package_has_its_stubs_and_fails_for_a_lack_that_the_call_hides(script):
     with LocalExecutor(1, runtime=python_runtime(), packages=["atlas"]) as executor:
         with warnings.catch_warnings(action="error"):
             assert executor.submit(script.stub).result() == FILES["atlas/lazy/__init__.pyi"]
             assert executor.submit(script.read, "absent_everywhere").result() is None
             assert executor.submit(script.atlas.read_or_guess).result() == "guess"
-        with pytest.warns(SandboxWarning, match="needed atlas_engine.*packages=.*NativeExecutor"):
-            assert executor.submit(script.read, "atlas_engine").result() is None
+        with pytest.raises(SandboxWarning, match=r"needed atlas_engine.*packages=.*NativeExecutor.*allow="):
+            executor.submit(script.read, "atlas_engine").result()
         with pytest.raises(ImportError, match=r"arose in atlas.*packages=.*NativeExecutor"):
             executor.submit(script.remote).result()
 

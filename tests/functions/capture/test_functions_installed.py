@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from noria.functions.capture import origins, source
-from noria.functions.capture.origins import CannotTravel, ImportNotSent
+from noria.functions.capture.origins import CannotTravel
 from noria.functions.captured import capture
 from tests.functions.comparison.case import importable, load
 from tests.work.guest_process import Guest
@@ -40,15 +40,11 @@ def record(folder: Path, module: str) -> None:
     (info / "RECORD").write_text(f"{module}.py,,\n{info.name}/RECORD,,\n")
 
 
-def test_a_guarded_import_of_an_installed_package_warns(guest: Guest, tmp_path: Path) -> None:
+def test_a_guarded_import_of_an_installed_package_is_sent(guest: Guest, tmp_path: Path) -> None:
     (tmp_path / "site-packages").mkdir()
     with importable(tmp_path / "site-packages", {"tax_rates": "RATE = 5"}):
         module = load("taxes", IMPORTS, tmp_path)
-        with pytest.warns(ImportNotSent, match=r"tax_rates is not sent.*outside `try`.*taxes.py:2") as caught:
-            assert guest.call(module.guarded) == 1
-        assert len(caught) == 1
-        with pytest.warns(ImportNotSent):
-            capture(callable).call((module.guarded,))
+        assert guest.call(module.guarded) == guest.call(lambda rate: rate(), module.guarded) == 5
         assert guest.call(module.required) == 5
 
 

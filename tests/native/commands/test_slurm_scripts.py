@@ -4,6 +4,7 @@ import ast
 import ctypes
 import re
 import warnings
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,8 +14,14 @@ from hypothesis import strategies as st
 from noria.client.files.unit_files import UnitFiles
 from noria.jail.protocol.calls import Call
 from noria.native.commands.sbatch import SlurmRequest, parse_mebibytes, parse_minutes, read_request
-from noria.native.commands.slurm_advice import SCRIPT_BYTES_MAX, advice_for, warn_of_slurm_scripts
+from noria.native.commands.slurm_advice import (
+    SCRIPT_BYTES_MAX,
+    SlurmLinesIgnored,
+    advice_for,
+    check_slurm_scripts,
+)
 from noria.native.limits import NativeCallOptions
+from noria.primitives.differences import Allowed
 from tests.native.jails import source_of
 
 SCRIPT = """#!/bin/bash
@@ -99,8 +106,37 @@ def test_each_named_script_gets_one_warning(tmp_path):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         for words in commands * 2:
-            warn_of_slurm_scripts(command(*words), files, is_command_line=False)
+            check_slurm_scripts(command(*words), files, tmp_path, is_command_line=False)
     assert [str(one.message).partition(" has #SBATCH")[0] for one in caught] == ["a b.sh", "in/c.sh"]
+
+
+@pytest.mark.parametrize("has_view", [False, True])
+@pytest.mark.parametrize(
+    ("script", "words", "is_refused"),
+    [
+        ("#SBATCH -a 1-9\npython3 task.py", (), True),
+        ("#SBATCH -a 1-9\necho ${SLURM_ARRAY_TASK_ID:-1}", (), True),
+        ("#SBATCH -t 9\necho $SLURM_ARRAY_TASK_ID", (), True),
+        ("#SBATCH -a 1-9\necho $SLURM_ARRAY_TASK_ID", ("env", "SLURM_ARRAY_TASK_ID=3"), False),
+        ("#SBATCH -t 9\necho ${SLURM_ARRAY_TASK_ID:-$1}", (), False),
+        ("#SBATCH -a 1-9\nSLURM_ARRAY_TASK_ID=$1", (), False),
+    ],
+)
+def test_an_array_without_its_index_is_refused_each_time(tmp_path, has_view, script, words, is_refused):
+    if has_view:
+        (tmp_path / "job.sh").write_text(script)
+        files = UnitFiles(roots=(str(tmp_path),))
+    else:
+        files = UnitFiles(source_of({"job.sh": script.encode()}, tmp_path / "spool"))
+    check = partial(
+        check_slurm_scripts, command(*words, "sh", "job.sh"), files, tmp_path, is_command_line=True
+    )
+    for _ in range(1 + is_refused):
+        with (pytest.raises if is_refused else pytest.warns)(SlurmLinesIgnored) as told:
+            check()
+        assert not is_refused or "--map a file" in str(told.value)
+    files.allowed = Allowed.of([SlurmLinesIgnored])
+    check()
 
 
 PIECES = st.sampled_from(

@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from noria import SlurmLinesIgnored
 from noria.native.project.disk import ProjectDisk
 from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, NO_SLURM, OWN_PYTHON, Project, read_project
 from noria.operate.submitted.sending import ScriptOptions
+from noria.primitives.differences import Allowed
 from noria.primitives.errors import BadArgument
 from tests.client.files.repositories import repository, write
 from tests.native.conda.channel import SUBDIR, Channel
@@ -228,6 +230,13 @@ def test_a_wrong_variable_is_refused_without_its_value(tmp_path: Path, entry: st
 def test_slurm_s_lines_are_named_and_joblib_is_not_told_to_resume(tmp_path: Path) -> None:
     content = {"main.py": "import noria.joblib\n", "job.sh": "#!/bin/sh\n#SBATCH --time 10\n"}
     assert project(tmp_path, content, ["job.sh"]).warnings == [f"job.sh {NO_SLURM}"]
+
+
+def test_a_slurm_array_needs_its_index(tmp_path: Path) -> None:
+    with pytest.raises(SlurmLinesIgnored, match="--allow SlurmLinesIgnored"):
+        project(tmp_path, {"job.sh": "#!/bin/sh\n#SBATCH --array 1-9\n"}, ["job.sh"])
+    for env, allow in (["SLURM_ARRAY_TASK_ID=1"], []), ([], ["SlurmLinesIgnored"]):
+        assert read_project(tmp_path, ["job.sh"], (), (), env, None, Allowed(allow)).warnings
 
 
 def test_a_link_out_of_the_folder_has_a_remedy_for_scripts(tmp_path: Path) -> None:

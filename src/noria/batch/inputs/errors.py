@@ -16,6 +16,10 @@ class InputError(OperationError):
     """The input is unreadable or ambiguous. The message gives the location and the remedy."""
 
 
+class SummaryRow(InputError):
+    """A table's row sums up other rows, and would become a call."""
+
+
 class MalformedLine(Error, ValueError):
     """One line, row or element is invalid. The others are unaffected."""
 

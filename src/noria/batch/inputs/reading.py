@@ -157,7 +157,15 @@ def _read(
         stream = spooled(stack, pieces_of(stream))
         is_file = True
     if kind == "table":
-        table = Table(stream, name, parameters, input_format.texts, input_format.decimal, plain_list)
+        table = Table(
+            stream,
+            name,
+            parameters,
+            input_format.texts,
+            input_format.decimal,
+            plain_list,
+            input_format.allowed,
+        )
         if table.summary:
             reporter.note(f"{name}: {count_of(table.rows, 'row')}; {table.summary}")
         for warning in table.warnings:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, BinaryIO, Final
@@ -17,7 +18,7 @@ from noria.batch.inputs.columns import (
     form_of,
 )
 from noria.batch.inputs.encodings import as_text
-from noria.batch.inputs.errors import InputError
+from noria.batch.inputs.errors import InputError, SummaryRow
 from noria.batch.inputs.json_values import Arguments
 from noria.batch.inputs.parameters import FunctionParameters
 from noria.batch.inputs.table_layout import (
@@ -27,10 +28,13 @@ from noria.batch.inputs.table_layout import (
     is_comment,
     read_rows,
 )
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.errors import BadArgument
 
 BLOCK_ROWS: Final = 16
 """Excel omits empty trailing columns in blocks of this many rows."""
+SUM_TOLERANCE: Final = 1e-3
+"""A spreadsheet adds the exact numbers, but exports the rounded ones that it shows."""
 _TOTAL: Final = re.compile(
     r"((grand|sub)[ -]?)?totals?( .*)?|.* total|(gesamt)?summe|gesamt|totaal|totale|合計|合计"
 )
@@ -55,6 +59,8 @@ class Table:
         The decimal mark, or None to detect it.
     layout
         The layout, or None to detect it.
+    allowed
+        The differences of ``--allow``.
 
     Attributes
     ----------
@@ -79,6 +85,7 @@ class Table:
         texts: Sequence[str] = (),
         decimal: str | None = None,
         layout: TableLayout | None = None,
+        allowed: Allowed = NOTHING_ALLOWED,
     ) -> None:
         self._stream = stream
         self._name = name
@@ -97,7 +104,10 @@ class Table:
             if not any(text_name in (each.name, each.argument) for each in self._columns):
                 known = ", ".join(self._layout.names)
                 raise BadArgument(f"--text {text_name}: {name} has no such column; choose from {known}")
+        self._labelled: dict[int, str] = {}
+        """The labels of the rows that may be summaries, by their numbers."""
         self.rows = self._scan()
+        self._check_summaries(allowed)
         self._values: list[Callable[[str], Any]] = []
         kinds: dict[str, list[str]] = {}
         inferred = [c for c in self._columns if c.argument and not {c.name, c.argument}.intersection(texts)]
@@ -191,7 +201,7 @@ class Table:
             if cells[0].startswith("#") and form_of(cells[0]) != "missing":
                 odd.setdefault("#", f"row {number} starts with # but is a call: delete it if it is a comment")
             if _TOTAL.fullmatch(label.lower().rstrip(":")):
-                odd.setdefault("total", _total_warning(number, label))
+                self._labelled[number] = label
             lengths.add(min(len(cells), width))
             if any(cells[width:]) or len(lengths) > 1:
                 raise InputError(
@@ -213,9 +223,36 @@ class Table:
                 f"{self._name} is truncated in row {last[0]}: copy the file again, or complete the row"
             )
         if _LAST_TOTAL.fullmatch(label.lower().rstrip(":")):
-            odd.setdefault("total", _total_warning(last[0], label))
+            self._labelled[last[0]] = label
         self.warnings += odd.values()
         return found
+
+    def _check_summaries(self, allowed: Allowed) -> None:
+        """Refuse a row with a summary's label that is one. A company or a method may have such a name too."""
+        if not self._labelled or SummaryRow.__name__ in allowed:
+            return
+        # For each column: the sum and count of all its numbers, and of those since the last label.
+        whole = [[0.0, 0] for _ in self._columns]
+        part = [[0.0, 0] for _ in self._columns]
+        last = 0
+        label = ""
+        for number, cells in self._rows():
+            if number <= self._layout.header or not any(cells) or self._is_note(cells):
+                continue
+            values = [(at, value) for at, value in enumerate(map(_number, cells[: len(whole)])) if value]
+            if label := self._labelled.get(number, ""):
+                last = number
+                if any(_sums_up(value, *sums[at]) for at, value in values for sums in (whole, part)):
+                    allowed.check(SummaryRow, f"{self._name}: {_total_warning(number, label)}")
+                part = [[0.0, 0] for _ in self._columns]
+                continue
+            for at, value in values:
+                for sums in (whole, part):
+                    sums[at] = [sums[at][0] + value, sums[at][1] + 1]
+        # Its numbers may be rounded, or have units.
+        if label.lower().rstrip(":") in ("total", "totals", "grand total"):
+            allowed.check(SummaryRow, f"{self._name}: {_total_warning(last, label)}")
+        self.warnings.append(_total_warning(*min(self._labelled.items())))
 
     def _ends_a_line(self) -> bool:
         size = self._stream.seek(0, io.SEEK_END)
@@ -241,6 +278,19 @@ class Table:
                 if cells is None:
                     return
                 yield number, cells
+
+
+def _number(cell: str) -> float:
+    """Return a cell's number with either decimal mark, or 0."""
+    try:
+        return float(cell.replace(",", "."))
+    except ValueError:
+        return 0.0
+
+
+def _sums_up(value: float, total: float, count: float) -> bool:
+    """Whether a value is the sum of several numbers. A mean would prove nothing in a constant column."""
+    return count > 1 and math.isclose(value, total, rel_tol=SUM_TOLERANCE)
 
 
 def _total_warning(number: int, label: str) -> str:

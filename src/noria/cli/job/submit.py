@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.run.file_options import AllowFlag, parse_allow
 from noria.cli.shared.command import command
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import NodeOption, comma_separated, requester_access
@@ -80,6 +81,7 @@ async def submit(
             metavar="NAME[=VALUE]", help="Give the script this variable, by default with its value here."
         ),
     ] = None,
+    allow: AllowFlag = None,
     node: NodeOption = None,
 ) -> CliOutput:
     """Run a script on a member of your group, so that this machine can leave.
@@ -89,15 +91,14 @@ async def submit(
     """
     from noria.account.wallet import open_wallet
     from noria.cli.job.submitted import farewell
-    from noria.native.commands.slurm_advice import SlurmLinesIgnored
     from noria.operate.submitted.project import read_project
     from noria.operate.submitted.sending import ScriptOptions, Submission
 
     warnings.showwarning = show_warning
-    # That advice is for calls. The project has its own, which comes before any money moves.
-    warnings.simplefilter("ignore", SlurmLinesIgnored)
     submission = Submission(ScriptOptions.parse(on, budget, time_limit, memory), note, warn)
-    project = read_project(Path.cwd(), argv, files or (), comma_separated(packages), env or (), conda)
+    project = read_project(
+        Path.cwd(), argv, files or (), comma_separated(packages), env or (), conda, parse_allow(allow)
+    )
     for line in project.lines:
         note(line)
     for line in project.warnings:

@@ -115,7 +115,7 @@ def bind_dependencies(
         if isinstance(value, ModuleType):
             _follow_attributes(graph, value, name, extract, needed_by)
     for statement in extract.uses.imports:
-        if not statement.optional or _check_guarded_import(graph, statement, names, needed_by):
+        if not statement.optional or _check_guarded_import(graph, statement, names, extract, needed_by):
             # An omitted import raises its own `ImportError` in the sandbox.
             with graph.omit_if_lenient():
                 _body_import(graph, statement, names, extract, needed_by)
@@ -139,22 +139,29 @@ def _computed_lookup(module: str, needed_by: str) -> CannotTravel:
 
 
 def _check_guarded_import(
-    graph: FunctionCapture, statement: BodyImport, names: dict[str, Any], needed_by: str
+    graph: FunctionCapture,
+    statement: BodyImport,
+    names: dict[str, Any],
+    extract: FunctionSource,
+    needed_by: str,
 ) -> bool:
-    """Return whether to send a guarded import, and record it if it would succeed only locally.
+    """Return whether a guarded import is of the user's own module, which is sent like any other.
 
-    Only the user's modules are sent: an optional package often cannot be, and the code works without it.
+    An installed one may be impossible to send, so it waits in `guarded_imports` for the end of the walk.
     """
     if graph.lenient:
         return False
     try:
         written = "." * statement.level + statement.module
         module = import_for_call(importlib.util.resolve_name(written, names.get("__package__")))
+        if statement.name is not None and not hasattr(module, statement.name):
+            import_for_call(f"{module.__name__}.{statement.name}")
     except Exception:
         return False
     origin = origin_of(module.__name__, graph.guest)
     if origin not in (Origin.PROJECT, Origin.RUNTIME):
-        graph.skipped_imports[module.__name__, needed_by] = None
+        send = partial(_body_import, graph, statement, names, extract, needed_by)
+        graph.guarded_imports[statement, needed_by] = send
     return origin is Origin.PROJECT
 
 

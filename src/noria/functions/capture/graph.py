@@ -34,6 +34,7 @@ from typing import Any, Final
 from noria.functions.capture import recipes
 from noria.functions.capture.aliases import Aliases
 from noria.functions.capture.analysis import edits
+from noria.functions.capture.analysis.uses import BodyImport
 from noria.functions.capture.buffers import Buffers
 from noria.functions.capture.classes.by_value import add_class_metadata, visit_class
 from noria.functions.capture.classes.methods import CACHED, refuse_omitted, visit_method
@@ -162,7 +163,9 @@ class FunctionCapture:
     """The top-level packages that the runtime must provide, for messages."""
     has_tuple_attributes: bool = state(bool, inherit=None, truncate=False)
     """Whether a named tuple class allows attributes in addition to its fields."""
-    skipped_imports: dict[tuple[str, str], None] = state(dict, inherit=None, truncate=True)
+    guarded_imports: dict[tuple[BodyImport, str], Callable[[], None]] = state(
+        dict, inherit=None, truncate=True
+    )
     """Guarded imports that succeed locally but are not sent, as (module, code that imports it)."""
     has_dataclass_state: bool = state(bool, inherit=None, truncate=False)
     """Whether a dataclass has cached properties, or slots in addition to its fields."""

@@ -125,8 +125,8 @@ class NeedsScience(Error):
     """Ends a walk for the plain runtime. Unlike `CannotTravel`, it never becomes a placeholder."""
 
 
-class ImportNotSent(UserWarning):
-    """An import inside ``try`` succeeds locally, but its module is not sent."""
+class ImportNotSent(Error, UserWarning):
+    """A call needs a module that it imports inside ``try``, and that exists here but cannot be sent."""
 
 
 class Origin(Enum):

@@ -8,8 +8,13 @@ from contextlib import suppress
 from importlib.machinery import PathFinder
 from typing import Final
 
+from noria.functions.capture.origins import GuestModules, ImportNotSent, Origin, origin_of
+from noria.primitives.differences import Allowed
+
 GAP: Final = "gap: "
 NATIVE: Final = "use NativeExecutor or Pool(native=True)"
+OPTIONAL: Final = re.compile(r"the optional module ([\w.]{1,100}) was not sent")
+"""The error of a placeholder of `import_guest`."""
 PILLOW_FRAME: Final = r'\.zip/PIL/Image\.py", line \d{1,9}, in '
 """Only the runtime keeps its libraries in an archive, so a native call's traceback does not match."""
 CONVERT: Final = f"convert the images to PNG, or {NATIVE}"
@@ -35,6 +40,24 @@ def advice_on_gap(traceback: str) -> str:
     return next((advice for pattern, advice in ADVICE.items() if re.search(pattern, traceback)), "")
 
 
+def check_import(module: str, allowed: Allowed) -> None:
+    """Fail a call that has used the placeholder of a module."""
+    allowed.check(
+        ImportNotSent,
+        f"a call uses {module}, which it imports inside `try` and which cannot be sent, so it could only "
+        f"take its fallback: name it in packages= if it is pure Python, or {NATIVE}",
+    )
+
+
+def fails_call(notice: str) -> bool:
+    """Return whether a gap has changed the course of the user's own code. A library has its fallbacks."""
+    match notice.removeprefix(GAP).split(" | "):
+        case ["name" | "error" | "module" | "clock", _, _, *rest]:
+            module = rest[0] if len(rest) > 1 else "__main__"
+            return module in sys.modules and origin_of(module, GuestModules()) is Origin.PROJECT
+    return False
+
+
 def warning_of_gap(notice: str) -> str:
     """Return the warning for an untrusted notice, or an empty text if it deserves none."""
     match notice.removeprefix(GAP).split(" | "):
@@ -53,7 +76,7 @@ def warning_of_gap(notice: str) -> str:
                 f"the sandbox lacks {what}, and a call has caught the error, so its result may differ from "
                 f"this machine's: do without it, or {NATIVE} [used by {place}]"
             )
-        case ["clock", _, place, *_]:
+        case ["clock" | "poll", _, place, *_]:
             return (
                 "a call keeps reading the clock, which counts fuel in the sandbox. Durations are much longer "
                 "than real ones, so a time budget buys far fewer steps: count the steps instead, or "

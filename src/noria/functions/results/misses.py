@@ -15,6 +15,7 @@ from typing import Final
 from noria.functions.capture.origins import (
     CannotTravel,
     GuestModules,
+    ImportNotSent,
     Origin,
     compiled_remedy,
     origin_of,
@@ -22,9 +23,9 @@ from noria.functions.capture.origins import (
 )
 from noria.functions.capture.source import cell_name
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, python_notes, version_notes
-from noria.functions.results.gaps import NATIVE, is_here
+from noria.functions.results.gaps import NATIVE, OPTIONAL, check_import, is_here
 from noria.functions.results.notices import MISSED, SandboxWarning
-from noria.primitives.differences import Allowed
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.voice import Once
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
 
@@ -109,6 +110,11 @@ class UnsentState:
         self, error: Exception, notices: list[str], message: str = "", traceback: str = ""
     ) -> Exception:
         """Return the call's error with notes on its misses, or `CannotTravel` for an unsent global."""
+        if type(error) is ImportError and (found := OPTIONAL.fullmatch(str(error))):
+            try:
+                check_import(found[1], NOTHING_ALLOWED)
+            except ImportNotSent as missing:
+                return missing
         for module, name in self._lookups(error):
             if refusal := self._refusal(module, name):
                 return refusal

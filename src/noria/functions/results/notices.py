@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from noria.functions.results.doubts import CastsDoubt
-from noria.functions.results.gaps import GAP, warning_of_gap
+from noria.functions.results.gaps import GAP, OPTIONAL, check_import, fails_call, warning_of_gap
 from noria.primitives.differences import Allowed
 from noria.primitives.errors import Error
 from noria.primitives.voice import warn
@@ -39,7 +39,11 @@ def without_notices(data: bytes, allowed: Allowed, on_miss: Callable[[str], None
 
 
 def _judge_gap(notice: str, allowed: Allowed) -> None:
-    if (text := warning_of_gap(notice)) and SandboxWarning.__name__ not in allowed:
+    if found := OPTIONAL.search(notice):
+        check_import(found[1], allowed)
+    elif (text := warning_of_gap(notice)) and (fails_call(notice) or SandboxWarning.__name__ in allowed):
+        allowed.check(SandboxWarning, text)
+    elif text:
         warn(text, SandboxWarning)
 
 

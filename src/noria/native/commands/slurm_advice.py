@@ -1,20 +1,23 @@
-"""Warn that a command's script was written for Slurm, and name the options that do the same here."""
+"""Refuse a Slurm array without its index, and name the options that replace a script's other directives."""
 
 from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
+from pathlib import Path
 from typing import Final
 
-from noria.client.files.outside import script_name
 from noria.client.files.unit_files import UnitFiles
 from noria.jail.folder import WORK
 from noria.jail.protocol.calls import Call
 from noria.native.commands.sbatch import SlurmRequest, read_request
 from noria.native.commands.scripts import SHELL_WORD
+from noria.primitives.errors import Error
+from noria.primitives.system.descriptors import borrowed_file
 from noria.primitives.text import one_line
 from noria.primitives.voice import warn
 from noria.work.carried.lookup_guest import sent_name
@@ -31,26 +34,57 @@ _VARIABLE: Final = re.compile(r"\bSLURM_[A-Z_]{1,40}\b")
 _ENVIRONMENT: Final = re.compile(r"\b(?:module (?:load|add)|(?:conda|mamba|micromamba|source) activate)\b")
 
 
-class SlurmLinesIgnored(UserWarning):
+class SlurmLinesIgnored(Error, UserWarning):
     """A command's script has ``#SBATCH`` lines, which have no effect on a native call."""
 
 
-def warn_of_slurm_scripts(call: Call, files: UnitFiles, *, is_command_line: bool) -> None:
-    """Warn once of each batch script that a command names among its files."""
-    if files.source is None:
+def check_slurm_scripts(call: Call, files: UnitFiles, base: Path, *, is_command_line: bool) -> None:
+    """Warn once of each batch script that a command names. Its relative paths begin at `base`.
+
+    Raises
+    ------
+    SlurmLinesIgnored
+        If a script is an array's, and the command gives it no index.
+    """
+    if SlurmLinesIgnored.__name__ in files.allowed:
         return
-    small = _small_files(files.source.folder)
+    for name, script in islice(_named_scripts(call, files, base), NAMED_MAX):
+        if advice := advice_for(script, call, is_command_line=is_command_line):
+            message = f"{one_line(name)} {advice}"
+            if lacks_index(script, _given(call)):
+                files.allowed.check(SlurmLinesIgnored, message.removesuffix("."))
+            if files.told.claim((SlurmLinesIgnored, hash(script))):
+                warn(message, SlurmLinesIgnored, may_raise=False)
+
+
+def lacks_index(script: str, given: Collection[str]) -> bool:
+    """Return whether a batch script would run as an array's task without an index, given these variables."""
+    request = read_request(script)
+    code = _COMMENT.sub("", script)
+    if request is None or INDEX in given or re.search(rf"\b{INDEX}=", code):
+        return False
+    # The array may come from sbatch's command line. A script with a default also runs without one.
+    return bool(request.array or re.search(rf"{INDEX}(?!:?[-=+])", code))
+
+
+def _named_scripts(call: Call, files: UnitFiles, base: Path) -> Iterator[tuple[str, str]]:
+    """Yield the names and texts of the small files that a command names, and that its call can read."""
+    small = _small_files(files.source.folder) if files.source else {}
     # A shell's command, as after ``sh -c``, names files too.
     words = (word for whole in call.command for word in (whole, *SHELL_WORD.findall(whole)))
-    paths = dict.fromkeys(sent_name(posixpath.normpath(word)) for word in words)
-    named = [small[path] for path in paths if path in small]
-    for entry in named[:NAMED_MAX]:
-        if not files.told.claim((SlurmLinesIgnored, entry.chunks)):
-            continue
-        with suppress(ChunkUnavailable):  # The upload reports a file that has changed.
-            script = b"".join(map(files.source.read, entry.chunks)).decode(errors="replace")
-            if advice := advice_for(script, call, is_command_line=is_command_line):
-                warn(f"{one_line(script_name(entry.path))} {advice}", SlurmLinesIgnored, may_raise=False)
+    for name in dict.fromkeys(map(posixpath.normpath, words)):
+        # The call reports a file that has changed or cannot be read.
+        with suppress(ChunkUnavailable, OSError, ValueError):
+            if files.source and (entry := small.get(sent_name(name))):
+                yield name, b"".join(map(files.source.read, entry.chunks)).decode(errors="replace")
+            elif files.roots and (path := base / name).is_file() and path.stat().st_size <= SCRIPT_BYTES_MAX:
+                with borrowed_file(str(path)) as file:
+                    data = file.read(SCRIPT_BYTES_MAX)
+                yield name, data.decode(errors="replace")
+
+
+def _given(call: Call) -> set[str]:
+    return {*dict(call.env), *_VARIABLE.findall(" ".join(call.command))}
 
 
 def advice_for(script: str, call: Call, *, is_command_line: bool) -> str:
@@ -97,7 +131,7 @@ def _options(request: SlurmRequest) -> dict[str, int | str]:
 
 def _variable_advice(request: SlurmRequest, code: str, call: Call, is_command_line: bool) -> Iterator[str]:
     """Say how to set those of Slurm's variables that the script needs and the call lacks."""
-    given = {*dict(call.env), *_VARIABLE.findall(" ".join(call.command))}
+    given = _given(call)
     needed = [INDEX] if request.array else []
     unset = [name for name in dict.fromkeys([*needed, *_VARIABLE.findall(code)]) if name not in given]
     known = {

@@ -375,7 +375,7 @@ class ImageBuilder:
             carried,
         )
         self._warn_of_libraries(image)
-        self.notices.warn_of_plan(plan, reach)
+        self.notices.warn_of_plan(plan, reach, statements)
         return image
 
     def _warn_of_libraries(self, image: ModuleImage) -> None:

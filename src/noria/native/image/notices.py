@@ -17,6 +17,7 @@ from noria.native.bootstrap import torch_modes
 from noria.native.dependencies import imports
 from noria.native.image.origins import namespace
 from noria.native.image.plan import ImageContents, ImagePlan
+from noria.native.image.statements import RepeatedStatement
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.voice import Once, warn
 
@@ -88,7 +89,9 @@ class ImageWarnings:
                 message = f"a call reads ${one}, which it lacks: pass it with env=, or as an argument"
                 self.refuse(message, has_raised=has_raised)
 
-    def warn_of_plan(self, plan: ImagePlan, reach: ImageContents) -> None:
+    def warn_of_plan(
+        self, plan: ImagePlan, reach: ImageContents, statements: list[RepeatedStatement]
+    ) -> None:
         """Warn of the modules that calls import again, and of the caches that they lack.
 
         Raises
@@ -124,7 +127,9 @@ class ImageWarnings:
                 f"which also apply in the call: if it should compute gradients, {torch_modes.REMEDY}"
             )
         if "environ" in reach.names:
-            self._named_variables.update(filter(reach.texts.__contains__, os.environ))
+            # A repeated statement may set the variable in the call too.
+            texts = set(reach.texts).difference(*(one.uses.texts for one in statements))
+            self._named_variables.update(texts.intersection(os.environ))
 
     def _warn_of_macos(self, plan: ImagePlan, reach: ImageContents) -> None:
         """Refuse a call that cannot start without a Mac's module. An import in its code may never run."""

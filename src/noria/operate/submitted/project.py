@@ -29,11 +29,13 @@ from noria.hosting.services.client.programs import ServiceCommand, ServiceComman
 from noria.hosting.version import CannotHost
 from noria.jail.protocol.calls import FOLDER_BYTES_MAX, JAILS_VARIABLES
 from noria.native.commands.sbatch import read_request
+from noria.native.commands.slurm_advice import SlurmLinesIgnored, lacks_index
 from noria.native.conda import option as conda_option
 from noria.native.conda.lock_files import LockedEnvironment
 from noria.native.files.mirror import mirrored_folder
 from noria.native.project.disk import ProjectDisk
 from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
@@ -114,6 +116,7 @@ def read_project(
     packages: Sequence[str],
     env: Sequence[str] = (),
     conda: str | None = None,
+    allowed: Allowed = NOTHING_ALLOWED,
 ) -> Project:
     """List and hash the real folder `base`. `files` names what would otherwise stay or be refused.
 
@@ -123,6 +126,8 @@ def read_project(
     ------
     BadArgument
         If the folder holds a key or is too large, or if the command cannot work on a member.
+    SlurmLinesIgnored
+        If the script is that of a Slurm array, and gets no index.
     """
     places_of(base)
     variables = parse_variables(env)
@@ -143,6 +148,8 @@ def read_project(
         raise BadArgument(f"git ignores {argv[0]}: send it with --files {argv[0]}")
     code = _code_of(tree, {path_in(base, word) for word in argv[:2]})
     command = read_command(base, argv, code)
+    if command.script and lacks_index(code[command.script].decode(errors="replace"), variables):
+        allowed.check(SlurmLinesIgnored, f"{command.script} {NO_SLURM}")
     needs, chosen = _needs_of(base, code, command, packages)
     program, *arguments = command.words
     # Python looks for modules beside the script.

@@ -51,7 +51,7 @@ def install(subjects: list[str]) -> None:
 def _tell(finding: str, frame: Any) -> None:
     """Add a finding to the unit's one list of notices. `noria.work.results.gaps` words it."""
     file = frame.f_code.co_filename.rpartition("/")[2]
-    text = f"gap: {finding} | {file}, line {frame.f_lineno} | "
+    text = f"gap: {finding} | {file}, line {frame.f_lineno} | {frame.f_globals.get('__name__')} | "
     if "noria_patches" in sys.modules:
         sys.modules["noria_patches"].notices.warn(text)
     elif "_noria_warn" in vars(builtins):
@@ -114,7 +114,9 @@ def _gap_of(error: Any) -> str:
 
 
 def _lack_of(error: Any, handler: Any) -> str:
-    """Return the finding for a method that was not sent, or for a module that a sent package has needed."""
+    """Return the finding for a method or import that was not sent, or a module that a package needs."""
+    if type(error) is ImportError and str(error).startswith("the optional module "):
+        return f"import | {error}"
     if type(error) is ImportError and str(error).startswith("the method "):
         method, found, _ = str(error).partition(" was not sent")
         return f"error | {method}" if found else ""
@@ -150,8 +152,7 @@ def _on_call(_code: Any, _offset: int, function: Any, _first: Any) -> Any:
     """Look at a call. A place that calls something else is switched off, and then runs at full speed."""
     frame = sys._getframe(1)
     if "clocks" in watched and _is_clock(function) and _is_sent(frame):
-        _note_reading(frame)
-        return None
+        return monitoring.DISABLE if _note_reading(frame) else None
     return monitoring.DISABLE
 
 
@@ -165,8 +166,8 @@ def _is_clock(function: Any) -> bool:
     return name in ("now", "utcnow") and function.__module__ in (None, "datetime")
 
 
-def _note_reading(frame: Any) -> None:
-    """Report a call that polls the clock. One that only measures its duration reads it at two places."""
+def _note_reading(frame: Any) -> bool:
+    """Report a call that polls the clock, and return True. One that measures its duration reads it twice."""
     place = []
     outermost = caller = frame
     while caller and not str(caller.f_globals.get("__name__")).startswith(HARNESSES):
@@ -184,8 +185,35 @@ def _note_reading(frame: Any) -> None:
     readings.add(tuple(place))
     # Packages also poll the clock for their progress bars and statistics.
     if is_tested or (is_repeated and _is_own(frame)):
-        watched.remove("clocks")
-        _tell("clock | ", frame)
+        if is_tested or _is_compared(frame):
+            _tell("clock | ", frame)
+        elif "polled" not in watched:
+            # A unit has room for only a few notices, and a graver one may follow.
+            watched.add("polled")
+            _tell("poll | ", frame)
+        return True
+    return False
+
+
+def _is_compared(frame: Any) -> bool:
+    """Return whether a function compares what its present line computes, as it does with a time budget."""
+    import dis
+
+    lines: dict[Any, list[Any]] = {}
+    for step in dis.get_instructions(frame.f_code):
+        lines.setdefault(step.positions and step.positions.lineno, []).append(step)
+
+    def names(steps: list[Any], action: str) -> set[Any]:
+        # One instruction may name two variables.
+        values = (step.argval for step in steps if action in step.opname and "CONST" not in step.opname)
+        return {name for value in values for name in (value if type(value) is tuple else (value,))} - {None}
+
+    reached = lines.pop(frame.f_lineno, [])
+    if any(step.opname == "RETURN_VALUE" for step in reached) and _is_own(frame.f_back):
+        return bool(names(reached, "COMPARE_OP")) or _is_compared(frame.f_back)
+    while users := [one for one in lines if names(lines[one], "LOAD") & names(reached, "STORE")]:
+        reached += [step for one in users for step in lines.pop(one)]
+    return bool(names(reached, "COMPARE_OP"))
 
 
 def _is_in_condition(frame: Any) -> bool:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from noria.functions.capture.analysis.state import ENVIRONMENT, CodeBehaviour
 from noria.functions.capture.analysis.warnings import SEEDERS, callee
 from noria.functions.capture.dependencies import bind
-from noria.functions.capture.origins import science_packages
+from noria.functions.capture.origins import ImportNotSent, NeedsScience, science_packages
 from noria.functions.capture.secret_values import SecretSearch
 from noria.functions.capture.source import SourceMissing, function_source
 from noria.functions.capture.state.computed_names import (
@@ -31,7 +31,7 @@ from noria.functions.capture.versions import compare_versions, without_idle_plot
 from noria.functions.results.misses import UnsentState
 from noria.functions.results.tables import own_tables
 from noria.primitives.syntax import parse_quietly
-from noria.work.carried import state_guest
+from noria.work.carried import import_guest, state_guest
 from noria.work.guest.encoder import SCALARS
 
 if TYPE_CHECKING:
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 READERS: Final = (os.environ, os.getenv, os.path.expandvars, os.path.expanduser)
 LOADERS: Final = frozenset({"pickle", "joblib", "pkgutil"})
 """The modules that import others by the names in their data."""
+GUARDED_BYTES_MAX: Final = 8 << 20
+"""The most that an import inside ``try`` may add to a unit, whose call may never use it."""
 Watcher = tuple[object, ...]
 
 
@@ -56,6 +58,7 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
     # Sent state can hold further functions, which may read further state. So repeat until none is added.
     while count < len(graph.sources):
         count = len(graph.sources)
+        _send_guarded_imports(graph)
         summary = CaptureSummary(graph, data)
         if graph.guest.own and _searches_packages(summary):
             _send_whole_packages(graph)
@@ -89,6 +92,18 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         _note_versions(summary, libraries)
     is_reading = any(one.uses.reads.behaviours or one.uses.reads.variables for one in graph.sources)
     return _watchers(summary, lookups) if is_reading or graph.modules_used else []
+
+
+def _send_guarded_imports(graph: FunctionCapture) -> None:
+    """Send what the code imports inside ``try``, or else a placeholder that fails a call which uses it."""
+    for (statement, needed_by), send in list(graph.guarded_imports.items()):
+        if not is_new(graph, "import", statement, needed_by) or not attempt(graph, send, GUARDED_BYTES_MAX):
+            continue
+        if ImportNotSent.__name__ in graph.options.setup.allowed:
+            continue
+        if not graph.guest.is_science and statement.module.partition(".")[0] in science_packages():
+            raise NeedsScience(statement.module)
+        graph.add_call("the imports", "", GUEST(import_guest.stand_in), [statement.module])
 
 
 def _note_versions(summary: CaptureSummary, libraries: set[str]) -> None:
