@@ -184,7 +184,7 @@ class NativeFunction:
         sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if self._is_pool else fn
         self._function = pickle_long_first(sent, self.name, self._builder.origins)
         self._diagnostics = diagnostics
-        _warn_of_initargs(self._builder)
+        _check_initargs(self._builder, self._builder.notices.refuse)
         self._parcels: list[Parcel] = []
         """The values whose code is in the image."""
         self._shared: _ImagePayload | None = None
@@ -452,11 +452,11 @@ def _decode(
         raise
 
 
-def _warn_of_initargs(builder: ImageBuilder) -> None:
-    """Warn if the script has written to shared memory since it was copied for the initializer."""
+def _check_initargs(builder: ImageBuilder, report: Callable[[str], None]) -> None:
+    """Report if the script has written to shared memory since it was copied for the initializer."""
     for copy in builder.initializer.notes.shared if builder.initializer else ():
         if copy.has_changed():
-            builder.notices.warn(
+            report(
                 f"{copy.label} in initargs has changed since the executor copied it, and calls see the "
                 "old values: use it as a global or an argument, which each submit and map copies anew"
             )
@@ -472,7 +472,8 @@ def _decode_beside_shared_memory(
     **options: Any,
 ) -> Any:
     """Warn if the script has written to a call's shared memory before the call's end, and decode."""
-    _warn_of_initargs(builder)
+    # A worker of a process pool might also have read the memory before this change.
+    _check_initargs(builder, builder.notices.warn)
     initargs = set(map(id, builder.initializer.notes.shared if builder.initializer else ()))
     changed = [copy.label for copy in copies if id(copy) not in initargs and copy.has_changed()]
     # A `SharedMemory` cannot be closed while a view on it exists.

@@ -526,3 +526,27 @@ def test_only_a_fixed_seed_of_the_initializer_warns(script):
         runner(initializer=fixed, initargs=(1,), seed=1)(draw)
     """
     script(text)
+
+
+@pytest.mark.long
+def test_a_call_fails_if_a_new_run_of_a_module_gives_it_another_value(script):
+    text = """
+        import pkgutil, lab
+        warnings.simplefilter("always", SandboxWarning)
+        lab.RATES["a"] = 5
+        HIDDEN = [1]
+        def read(name): return lab.size() and pkgutil.resolve_name(name[::-1])
+        def optional(name):
+            try: return read(name)
+            except AttributeError: return 0
+        run = runner()
+        with warnings.catch_warnings(action="error", category=SandboxWarning):
+            assert run(read, "lab:LIMITS"[::-1]) == (1, 2)
+        with pytest.raises(SandboxWarning, match="looked for __main__.HIDDEN.*allow="):
+            run(optional, "__main__:HIDDEN"[::-1])
+        for _ in range(2):
+            with pytest.raises(SandboxWarning, match="lab.RATES.*another value.*allow="):
+                run(read, "lab:RATES"[::-1])
+        assert runner(allow=[SandboxWarning])(read, "lab:RATES"[::-1]) == {"a": 1}
+    """
+    script(text, lab="RATES, LIMITS = {'a': 1}, (1, 2)\ndef size(): return 1")

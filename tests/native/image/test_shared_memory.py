@@ -1,4 +1,4 @@
-"""A native call reads a copy of shared memory, and a warning reports each write that is lost."""
+"""A native call reads a copy of shared memory, and fails if its write is lost."""
 
 import pytest
 
@@ -7,13 +7,15 @@ from tests.native import image_fixtures
 script = image_fixtures.script
 MEMORY = """
     import multiprocessing, numpy as np
+    warnings.simplefilter("default", SandboxWarning)
     from multiprocessing import shared_memory
-    def lost(label): return pytest.warns(SandboxWarning, match=f"wrote to {label}, but has only a copy")
+    def lost(label, how=pytest.raises):
+        return how(SandboxWarning, match=f"wrote to {label}, but has only a copy")
 """
 
 
 @pytest.mark.long
-def test_reading_works_and_writing_warns(script):
+def test_reading_works_and_writing_fails(script):
     text = """
     raw = multiprocessing.RawValue("d", 1.5)
     counter = multiprocessing.Value("i", 3)
@@ -48,7 +50,8 @@ def test_reading_works_and_writing_warns(script):
         with lost("a shared Array of multiprocessing"): run(set_locked)
         with lost("an array in shared memory"): run(set_view)
         with lost("a SharedMemory"): run(set_listed)
-        with lost("a memmap"), pytest.raises(KeyError): run(set_mapped)
+        with lost("a memmap", pytest.warns), pytest.raises(KeyError): run(set_mapped)
+        assert runner(allow=["SandboxWarning"])(set_raw) is None
         view[0] = 8
         assert run(read) == read()
         with pytest.raises(FileNotFoundError, match="cannot open your machine's shared memory by its name"):
@@ -92,11 +95,10 @@ def test_the_arguments_of_an_initializer_are_watched_on_both_sides(script):
     numbers = multiprocessing.RawArray("d", [1, 2, 3])
     run = runner(initializer=keep, initargs=(numbers,))
     assert [run(total), run(total)] == [6, 6]
-    with pytest.warns(SandboxWarning, match="changed data in place"):
-        with lost("a shared Array of multiprocessing"): run(clear)
+    with lost("a shared Array of multiprocessing"): run(clear)
     run = runner(initializer=keep, initargs=(numbers,))
     numbers[0] = 9
-    with pytest.warns(SandboxWarning, match="Array of multiprocessing in initargs has changed"): run(total)
+    with pytest.raises(SandboxWarning, match="in initargs has changed.*allow="): run(total)
     run = runner(initializer=count, initargs=(multiprocessing.Value("i"),))
     with lost("a shared Value of multiprocessing"): run(abs, 1)
     data = np.frombuffer(numbers)

@@ -138,12 +138,16 @@ def _from_source(module: Copy, name: str) -> Any:
     if spec is None:
         misses.note(misses.ATTRIBUTE, label)
         raise AttributeError(f"{label} was not sent")
-    misses.note(misses.RUN_AGAIN, label)
     rerun = module._noria_rerun
     if rerun is None:
         rerun = importlib.util.module_from_spec(spec)
         object.__setattr__(module, "_noria_rerun", rerun)
-        run_source(MODULES.sources.modules[spec.name], rerun)
+        try:
+            run_source(MODULES.sources.modules[spec.name], rerun)
+        except BaseException:
+            misses.note(misses.RUN_AGAIN, label)
+            raise
+    misses.note(misses.RUN_AGAIN, label, misses.checksum_of(vars(rerun).get(name, rerun)))
     if name not in vars(rerun):
         misses.note(misses.ATTRIBUTE, label)
     return getattr(rerun, name)

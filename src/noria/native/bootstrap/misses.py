@@ -6,9 +6,11 @@ The notes go to a file. A call cannot hide them by catching an exception, and it
 from __future__ import annotations
 
 import json
+import marshal
 import os
 import posix
 import sys
+import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -28,7 +30,10 @@ BROKEN: Final = "broken"
 ATTRIBUTE: Final = "attribute"
 """The call read a variable that was not sent, and did not get it."""
 RUN_AGAIN: Final = "run again"
-"""The call read a variable that was not sent, and got it from a new run of its module's source."""
+"""The call read a variable that was not sent, and got it from a new run of its module's source.
+
+The reason is the `checksum_of` that value.
+"""
 RAN_EARLIER: Final = "ran earlier"
 """An earlier call of this process had the miss `RUN_AGAIN`, so this one may use that source unnoticed."""
 STATEMENT: Final = "statement"
@@ -82,6 +87,8 @@ MISSED: Final = "noria: missed "
 REPORT_BYTES_MAX: Final = 8 << 10
 COUNT_MAX: Final = 48
 TEXT_MAX: Final = 200
+PARTS_MAX: Final = 10_000
+"""The parts of a value that `checksum_of` reads, in a few milliseconds."""
 FILE: Final = Path(FOLDER, "misses")
 _BETWEEN: Final = frozenset({"os", "posixpath", "collections", "_collections_abc", "importlib"})
 """The standard modules that look things up on their caller's behalf."""
@@ -125,6 +132,21 @@ def _refuse(name: str, reason: str) -> NoReturn:
 
 for _operation in _OPERATIONS.split():
     setattr(Hole, f"__{_operation}__", _touch)
+
+
+def checksum_of(value: Any) -> str:
+    """Return a checksum of plain data, and an empty string for any other value."""
+    parts: list[Any] = [value]
+    for part in parts:
+        if type(part) in (list, tuple, dict):
+            parts += islice(part.items() if type(part) is dict else part, PARTS_MAX)
+        elif type(part) not in (bool, int, float, str, bytes, type(None)):
+            return ""
+        # This also ends a cycle.
+        if len(parts) > PARTS_MAX:
+            return ""
+    # Version 2 of the format does not depend on which objects are shared.
+    return str(zlib.crc32(marshal.dumps(value, 2)))
 
 
 def note(kind: str, name: str, reason: str = "") -> None:

@@ -32,12 +32,14 @@ REPEATED: Final = (
 
 
 def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *, has_raised: bool) -> None:
-    """Warn of the misses that may have changed a call's result.
+    """Fail a call that has used something false, and warn of the misses that may have changed its result.
 
     Raises
     ------
     CannotTravel
         If the call has used a hole, or has probably failed for lack of something.
+    SandboxWarning
+        If it has used something false, and that is not allowed.
     """
     reruns: set[str] = set()
     for kind, name, reason in missed:
@@ -53,9 +55,18 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
         if kind == misses.ATTRIBUTE and variable in namespace(sys.modules.get(module)):
             if has_raised:
                 raise CannotTravel(name, NOT_NAMED, _naming(name), function)
-            builder.notices.warn(
+            builder.notices.refuse(
                 f"a call looked for {name}, which was not sent because {NOT_NAMED}: {_naming(name)}"
             )
+        elif kind == misses.RUN_AGAIN and reason:
+            if reason != misses.checksum_of(namespace(sys.modules.get(module)).get(variable)):
+                builder.notices.false_value = (
+                    f"{name} was not sent because {NOT_NAMED}, so a call ran its module again, and got "
+                    f"another value than your program has: {_naming(name)}"
+                )
+                builder.notices.refuse(builder.notices.false_value, has_raised=has_raised)
+        elif kind == misses.RAN_EARLIER and builder.notices.false_value:
+            builder.notices.refuse(builder.notices.false_value, has_raised=has_raised)
         elif kind == misses.RUN_AGAIN and (rerun := name if name in sys.modules else module) not in reruns:
             reruns.add(rerun)
             builder.notices.warn(
@@ -71,9 +82,10 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 f"a call could not import {name}, because code computes its name: {_naming(name)}"
             )
         elif kind == WRITE:
-            builder.notices.warn(
+            builder.notices.refuse(
                 f"a call of {function} or its initializer wrote to {name}, but has only a copy, so your "
-                "program and the other workers miss the change: return the values, and store them yourself"
+                "program and the other workers miss the change: return the values, and store them yourself",
+                has_raised=has_raised,
             )
         elif kind == misses.GRADIENTS:
             builder.notices.warn(torch_modes.NOT_REPEATED.format(name) if name else REPEATED.format(function))

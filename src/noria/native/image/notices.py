@@ -40,6 +40,8 @@ class ImageWarnings:
         """The variables of this process that the strings in the calls' code name."""
         self._given = given
         self.dropped = DroppedGlobals()
+        self.false_value = ""
+        """The refusal of a call that got a false variable, which its worker keeps for later calls."""
         self._warned = Once(WARNINGS_MAX)
         self._workers: dict[str, str] = {}
         """The number of the first worker in which a call has read each process id."""
