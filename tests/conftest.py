@@ -33,6 +33,7 @@ from noria.client.job import settings as settings_module
 from noria.client.job.exit import UNRAISED
 from noria.client.job.vouched import VOUCHED
 from noria.client.maps import late_globals
+from noria.client.resume.program import counts_of_run
 from noria.client.resume.report import ReuseReport
 from noria.client.survey import is_own
 from noria.execution.accounts import DevAccount, dev_accounts
@@ -265,6 +266,20 @@ def no_default_sample() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(settings_module, "SAMPLE", 0.0)
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def each_executor_is_a_run() -> Iterator[None]:
+    """Tests resume in one process, where a new executor stands for a script's next run. See `one_run`."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("noria.client.resume.run.counts_of_run", lambda _: {})
+        yield
+
+
+@pytest.fixture
+def one_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the test's executors count their calls together, as those of a user's script do."""
+    monkeypatch.setattr("noria.client.resume.run.counts_of_run", counts_of_run)
 
 
 @pytest.fixture

@@ -100,7 +100,6 @@ def test_a_miners_nonsense_is_unknown(numbers):
     assert usage_in(f"\n{MARK}{numbers}\n".encode()) == CallUsage()
 
 
-@pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_dependent_and_reused_futures_have_the_usage(tmp_path):
     require_jail()
     seen = []

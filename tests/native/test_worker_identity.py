@@ -120,7 +120,6 @@ def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(
             return executor.submit(function).result()
 
     require_jail()
-    warnings.filterwarnings("ignore", "an earlier executor")
     plain = NativeIdentities.fingerprint
     if has_old_form:
         monkeypatch.setattr(NativeIdentities, "fingerprint", with_purpose)

@@ -5,7 +5,6 @@ import dataclasses
 import importlib
 import sys
 import types
-import warnings
 from pathlib import Path
 
 import numpy as np
@@ -219,28 +218,24 @@ def test_an_optional_package_counts_if_the_scripts_text_decides_its_use(lab, tmp
 
 @pytest.mark.long
 @pytest.mark.usefixtures("optional_beta")
-@pytest.mark.parametrize(("was_loaded", "word"), [(False, "without"), (True, "with")])
-def test_a_miners_result_warns_if_an_optional_package_has_come_or_gone(lab, monkeypatch, was_loaded, word):
+@pytest.mark.parametrize("was_loaded", [False, True])
+def test_a_miners_result_is_outdated_if_an_optional_package_has_come_or_gone(lab, monkeypatch, was_loaded):
     def reader(is_loaded):
         monkeypatch.setitem(sys.modules, "beta", types.ModuleType("beta") if is_loaded else None)
         tier = NativeTier(
             NativeCalls(NativeCallOptions(), ModuleTransferPolicy(), NO_SETUP, None, None, None, False),
             Path(),
         )
-        tier.decode = lambda *_: None
         return StoredResultDecoder(tier, "uses_alpha", lab.uses_alpha)
 
     def reuse(is_loaded, replicas):
         result = types.SimpleNamespace(replicas=replicas)
-        reader(is_loaded).decode(symbols, result, (), is_kept=False, is_whole=True)
+        return reader(is_loaded).changes(symbols, result, ())
 
     first = reader(was_loaded)
     symbols = first.symbols(first.freeze()((), ""), ())
-    with warnings.catch_warnings(action="error"):
-        reuse(was_loaded, ["a receipt"])
-        reuse(not was_loaded, [])
-    with pytest.warns(RuntimeWarning, match=f"computed {word} the optional package beta"):
-        reuse(not was_loaded, ["a receipt"])
+    assert reuse(was_loaded, ["a receipt"]) == reuse(not was_loaded, []) == []
+    assert reuse(not was_loaded, ["a receipt"]) == ["the use of the optional package beta"]
 
 
 def test_the_cores_count_if_the_code_asks_for_them(lab):

@@ -191,7 +191,6 @@ def scientific_row(number, seen=[]):  # noqa: B006
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor has made")
 def test_a_resumed_run_writes_the_output_of_each_reused_call(make, tmp_path):
     with redirected() as take:
         for numbers, chunksize in (range(6), 6), ([4, 1, 9], 2):
@@ -210,7 +209,6 @@ def test_a_resumed_run_writes_the_output_of_each_reused_call(make, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor has made")
 def test_each_call_of_a_scientific_group_keeps_its_own_output(science, tmp_path):
     with redirected() as take:
         for numbers in range(5), [4, 0, 2]:

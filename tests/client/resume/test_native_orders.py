@@ -11,7 +11,7 @@ from noria.jail.protocol.calls import split_input
 from noria.native.local import LocalJob
 from tests.native.jails import require_jail
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:an earlier executor")]
+pytestmark = pytest.mark.long
 
 STEP = 1
 

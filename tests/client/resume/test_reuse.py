@@ -6,9 +6,8 @@ import sqlite3
 import subprocess
 import sys
 import threading
-import warnings
 from concurrent.futures import as_completed, wait
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -18,13 +17,13 @@ import joblib
 import pytest
 
 import noria.joblib
-from noria import LocalExecutor, NativeExecutor, Remote, RepeatedRandomNumbers, ResumeError, RunChanged
+from noria import LocalExecutor, NativeExecutor, Remote, ResumeError, RunChanged
 from noria.client.resume.folder import open_folder
 from noria.primitives.errors import InvalidOption
 from noria.work.guest.kinds import UnencodableValue
 from tests.native.jails import require_jail
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:an earlier executor")]
+pytestmark = pytest.mark.long
 
 SCALE = 2
 sandbox = partial(LocalExecutor, 1, resume="run")
@@ -339,21 +338,30 @@ def test_undoing_a_change_does_not_inherit_the_other_version_s_checkpoint(set_sc
     assert run(4, changed="keep") == "334"
 
 
-def test_a_loop_of_executors_is_warned_of_equal_samples_but_a_repeated_cell_is_not(monkeypatch):
-    def run(function):
-        with sandbox() as executor, warnings.catch_warnings(action="error"):
-            return executor.submit(function, 1).result()
+@both
+@pytest.mark.usefixtures("one_run")
+def test_a_loop_of_executors_draws_new_samples_which_its_next_run_reuses(make, counts, monkeypatch):
+    def run(**options):
+        with make(**options) as executor:
+            return executor.submit(draw, 1).result()
 
     shell = SimpleNamespace(execution_count=1)
-    monkeypatch.setattr("noria.client.resume.samples.builtins", SimpleNamespace(get_ipython=lambda: shell))
-    assert run(scaled) == run(scaled)
-    first = run(draw)
-    with pytest.raises(RepeatedRandomNumbers, match="result of draw"):
-        run(draw)
+    monkeypatch.setattr("noria.client.resume.program.builtins", SimpleNamespace(get_ipython=lambda: shell))
+    samples = [run(), run()]
+    assert (len(set(samples)), counts()) == (2, (0, 2))
     shell.execution_count = 2
-    assert run(draw) == first
-    with pytest.raises(RepeatedRandomNumbers):
-        run(draw)
+    assert ([run(), run()], counts()) == (samples, (2, 0))
+    assert run(seed=1, resume="seeded") == run(seed=1, resume="seeded")
+
+
+@pytest.mark.usefixtures("one_run")
+def test_a_script_pays_once_for_a_call_that_cannot_draw_or_that_it_tries_again(counts):
+    for _ in range(2):
+        with sandbox() as executor:
+            executor.submit(scaled, 1).result()
+        with suppress(ZeroDivisionError), sandbox() as executor:
+            executor.submit(draw, 1).result() / 0
+    assert counts() == (2, 2)
 
 
 def test_a_cell_runs_again_while_its_earlier_executor_is_open():

@@ -11,7 +11,7 @@ from noria import NativeExecutor
 from noria.native.local import LocalJob
 from tests.native.jails import require_jail
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:an earlier executor")]
+pytestmark = pytest.mark.long
 
 WORDS = list(islice((word for word in map("word {}".format, count()) if hash(word) % 8 == 0), 50))
 PAIR = next([a, b] for a in WORDS for b in WORDS if list({a, b}) != list({b, a}))

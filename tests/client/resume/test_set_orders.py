@@ -136,7 +136,6 @@ def test_another_hash_seed_is_no_change_but_another_order_of_numbers_among_texts
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_only_the_calls_whose_set_has_another_order_run_again(capsys):
     require_jail()
 
@@ -160,7 +159,6 @@ def add_the_next(members):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_a_checkpoint_goes_to_another_order_only_on_request():
     require_jail()
 

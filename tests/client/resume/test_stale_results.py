@@ -1,11 +1,10 @@
 """What another version or another executor has left never passes silently for a call's own."""
 
-import random
 from pathlib import Path
 
 import pytest
 
-from noria import LocalExecutor, RepeatedRandomNumbers
+from noria import LocalExecutor, RunChanged
 from noria.client.resume import program
 
 pytestmark = pytest.mark.long
@@ -48,21 +47,11 @@ def test_a_file_of_another_executor_of_the_program_stays_with_a_warning():
     assert Path("out/1.txt").exists()
 
 
-def test_keep_warns_if_one_program_makes_a_call_in_two_versions():
+def test_keep_is_refused_if_one_program_makes_a_call_in_two_versions(one_run):
     def run(scale):
         with LocalExecutor(1, resume="run", changed="keep") as executor:
             return executor.submit(lambda: scale).result()
 
     run(1)
-    with pytest.warns(RuntimeWarning, match="other code or variables"):
+    with pytest.raises(RunChanged, match="could mix them up"):
         run(2)
-
-
-def test_two_executors_that_run_a_call_with_one_stream_warn():
-    def run(scale):
-        with LocalExecutor(1, resume="run", changed="rerun") as executor:
-            return executor.submit(lambda: scale * random.random()).result()
-
-    first = run(1)
-    with pytest.warns(RepeatedRandomNumbers):
-        assert run(2) == 2 * first

@@ -60,7 +60,6 @@ def network(hardware, tmp_path, monkeypatch):
 
 
 @pytest.mark.soak
-@pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
 @pytest.mark.timeout(600)
 def test_calls_retries_and_detached_jobs_get_the_gpu_at_its_price(network):
     def look(_=None):

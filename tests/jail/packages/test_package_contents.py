@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria import LocalExecutor, NativeExecutor
+from noria import LocalExecutor, NativeExecutor, RunChanged
 from noria._core import MachineFailure
 from noria.client.resume.identity.sources import SourceLayout, later_metadata_in, packages_in
 from noria.functions.capture.packages import bundle
@@ -210,13 +210,19 @@ def test_leftover_metadata_does_not_choose_the_version(install, tmp_path, versio
 
 
 @pytest.mark.long
-def test_a_resumed_run_names_a_rebuilt_package(reinstall, tmp_path, recwarn):
+def test_a_resumed_run_refuses_a_rebuilt_package(reinstall, tmp_path):
+    def run(**options):
+        with NativeExecutor.local(1, memory="256 MiB", resume=tmp_path / "run", **options) as executor:
+            return executor.submit(factor).result()
+
     require_jail()
-    for number, count in ((2, 0), (2, 0), (30, 1)):
-        reinstall(number)
-        with NativeExecutor.local(1, memory="256 MiB", resume=tmp_path / "run") as executor:
-            assert executor.submit(factor).result() == 2
-        assert sum("a change in the files of tiny-lab" in str(each.message) for each in recwarn) == count
+    for _ in range(2):
+        reinstall(2)
+        assert run() == 2
+    reinstall(30)
+    with pytest.raises(RunChanged, match="a change to the files of tiny-lab"):
+        run()
+    assert run(changed="keep") == 2
 
 
 @pytest.mark.long
@@ -256,17 +262,19 @@ def test_metadata_that_released_bundles_lacked_is_in_no_fingerprint(lab, monkeyp
 
 
 @pytest.mark.long
-def test_a_checkpoint_from_before_a_changed_secret_is_named(tmp_path):
-    def run(value):
+def test_a_checkpoint_from_before_a_changed_secret_is_refused(tmp_path):
+    def run(value, changed=None):
         options = {"resume": tmp_path / "run", "checkpoint": "state", "secrets": {"DATABASE": value}}
-        with NativeExecutor.local(1, memory="256 MiB", **options) as executor:
+        with NativeExecutor.local(1, memory="256 MiB", changed=changed, **options) as executor:
             script = "cat state || { echo $DATABASE > new; mv new state; exit 1; }"
             return executor.submit_command(["sh", "-c", script])
 
     require_jail()
     assert run("trial").exception() is not None
-    with pytest.warns(RuntimeWarning, match="checkpoints in .* a change in the secret DATABASE"):
-        assert run("real").result() == b"trial\n"
+    with pytest.raises(RunChanged, match=r"unfinished call .* a change to the secret DATABASE"):
+        run("real").result()
+    assert run("real", "rerun").exception() is not None
+    assert run("real").result() == b"real\n"
 
 
 @pytest.mark.slow

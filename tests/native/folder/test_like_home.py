@@ -70,7 +70,6 @@ def test_a_command_lines_files_have_their_times_and_its_folder_keeps_to_mirror(l
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor has made")
 def test_a_reused_command_says_that_its_files_have_another_order_in_time(local, capsys):
     def newest(**seconds):
         for name, time in seconds.items():

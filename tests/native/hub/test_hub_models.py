@@ -309,7 +309,6 @@ def test_an_initializer_still_writes_to_its_paths():
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
 def test_resume_covers_the_weights(cache):
     require_jail()
 
@@ -328,7 +327,6 @@ def test_resume_covers_the_weights(cache):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
 def test_an_older_resume_folder_keeps_its_keys_despite_a_path_in_initargs(monkeypatch):
     require_jail()
     path = write(Path("log"), "text")

@@ -13,7 +13,6 @@ pytestmark = pytest.mark.soak
 OPTIONS = {"files": [TINY], "memory": "256 MiB", "time_limit": "1m"}
 
 
-@pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
 def test_a_pool_joblib_and_a_detached_job_get_the_model(cache):
     weights = "w" * (2 << 20)
     download(cache, weights)

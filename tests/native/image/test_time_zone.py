@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from noria import NativeExecutor
+from noria import NativeExecutor, RunChanged
 from noria.batch.native.record import opened_record
 from noria.functions.preludes.call_setup import call_setup
 from noria.jail.protocol.calls import Call
@@ -47,21 +47,22 @@ def test_the_option_env_has_the_last_word(move_to, env):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
 @pytest.mark.parametrize("is_command", [False, True])
-def test_results_from_another_zone_are_reused_with_a_warning(move_to, tmp_path, is_command):
-    def resumed():
-        with NativeExecutor.local(1, resume=tmp_path / "run") as executor:
+def test_results_from_another_zone_are_refused(move_to, tmp_path, is_command):
+    def resumed(changed=None):
+        with NativeExecutor.local(1, resume=tmp_path / "run", changed=changed) as executor:
             if is_command:
                 commands = (["date", "-d", stamp, "+%H"] for stamp in ("@1700003000", "@1690000000"))
                 return [int(executor.submit_command(command).result()) for command in commands]
-            return executor.submit(hours).result()
+            return next(executor.map(lambda _: hours(), [0]))
 
     move_to("UTC0")
     assert resumed() == resumed() == [23, 4]
     move_to("XYZ-3")
-    with pytest.warns(RuntimeWarning, match=r"time zone UTC, and new ones get XYZ \(UTC\+3\)"):
-        assert resumed() == [23, 4]
+    with pytest.raises(RunChanged, match=r"time zone, from UTC to XYZ \(UTC\+3\)"):
+        resumed()
+    assert resumed("keep") == [23, 4]
+    assert resumed("rerun") == resumed() == [2, 7]
 
 
 @pytest.mark.long

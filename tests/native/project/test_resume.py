@@ -19,7 +19,7 @@ from noria.native.project.observed_history import ProjectHistory
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:an earlier executor has made")]
+pytestmark = pytest.mark.long
 ROW = "ls >/dev/null; mkdir -p out; [ -e table ] || echo head > table; tee out/{0} < in/{0} >> table"
 SWEEP = [ROW.format(number) for number in range(4)]
 SCRIPT = """

@@ -61,7 +61,6 @@ def test_a_folder_gives_the_files_of_an_uninterrupted_run(checkpoint):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_a_folder_outlasts_its_script_and_is_shown_by_a_failed_future():
     def run():
         with local(checkpoint="run", retries=1, output="out", resume="sweep") as executor:

@@ -89,7 +89,6 @@ def test_the_last_error_leaves_a_checkpoint_with_which_another_call_can_start():
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_a_later_run_continues_from_the_checkpoint_unless_the_call_has_changed():
     def run(**env):
         with local(resume="run", changed="rerun") as executor:

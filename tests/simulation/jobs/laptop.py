@@ -21,7 +21,7 @@ from dataclasses import replace
 from noria.account.wallet import Wallet
 from noria.client.job import setup, thread
 from noria.client.job.programs import RUNTIME
-from noria.client.resume import folder, program, samples
+from noria.client.resume import folder, program
 from noria.functions.capture.analysis import changes
 from noria.market.protocol import work_protocol
 from noria.native.detached import collecting
@@ -78,7 +78,7 @@ class Laptop(io.TextIOBase):
         folder._OPEN.clear()
         folder._OPENING = threading.RLock()
         program._RUNNING.clear()
-        samples._returned_in.cache_clear()
+        program._counts_by_folder.cache_clear()
         return await run_program(process, main, if_killed)
 
     def write(self, text: str) -> int:

@@ -3,7 +3,7 @@
 Finished calls are saved in a *resume folder*. The difficulty is to recognise a call in a new process, and
 never to answer changed code with an old result. Two hashes, which `identity` computes, decide this:
 
-- A call's *key* covers its function's name, its arguments, its files, and how many equal calls the executor
+- A call's *key* covers its function's name, its arguments, its files, and how many equal calls the script
   has made before. A call with an unknown key is new, and runs.
 - Its *fingerprint* covers everything else that decides the result: code, globals, runtime and options. A
   known key with another fingerprint raises `RunChanged`, unless the option ``changed`` says ``"rerun"`` or

@@ -217,7 +217,7 @@ class ResumedMap:
             return None
         neighbours = self._neighbours.get(calls[0].result, {})
         review = partial(self._function.review, partial(self._units.files.source, first))
-        take = partial(self._run.values.take, self._function.reader)
+        take = self._function.take
         taken = [take(call, item, neighbours, review) for call, item in zip(calls, items, strict=True)]
         found = [reused for reused in taken if reused is not None]
         if len(found) < len(calls):

@@ -17,9 +17,11 @@ from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.graph.dependant import DependantFuture
 from noria.client.notebook.futures import ShownFuture
+from noria.client.resume.errors import RunChanged
 from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.identity.sandbox import SandboxIdentity
 from noria.client.resume.reader import StoredResultDecoder
-from noria.client.resume.reuse import ReusedResult
+from noria.client.resume.reuse import Neighbours, ReusedResult, StoredReview
 from noria.client.resume.run import ResumeSession
 from noria.client.resume.stored import StoredResult
 from noria.client.resume.tables import KeyedCall
@@ -73,7 +75,11 @@ class ResumedFunction:
                 self._digest + digest + project.unserved_id(files.folder if files else EMPTY_FOLDER)
             )
             folder = self.run.folder.fact(f"files of {name.hex()}", folder)
-        key = self.run.next_key(self._digest, blake3(self._digest + digest + folder), fingerprint)
+        # A native call can draw in any library or program.
+        may_draw = not isinstance(self.identity, SandboxIdentity) or self.identity.may_draw
+        key = self.run.next_key(
+            self._digest, blake3(self._digest + digest + folder), fingerprint, may_draw=may_draw
+        )
         call = KeyedCall(self._digest, digest, key, fingerprint, folder, renaming, inputs=inputs)
         call.has_other_files = folder != present
         self.run.old_keys.add_numbered_key(call, self.identity, arguments, files)
@@ -92,7 +98,7 @@ class ResumedFunction:
         self.run.look_up(self.name, call)
         try:
             review = partial(self.review, lambda: (files.inputs, files.renaming))
-            reused = self.run.values.take(self.reader, call, values, {0: values}, review)
+            reused = self.take(call, values, {0: values}, review)
         except FileExistsError as error:
             failed: DependantFuture[Any] = DependantFuture(kind)
             failed.abandon(error.with_traceback(None))
@@ -102,6 +108,15 @@ class ResumedFunction:
         if files.prints is not None:
             files.prints.output.write(reused.printed, files.renaming)
         return ReusedFuture(reused, self.reader.tier, self.name)
+
+    def take(
+        self, call: KeyedCall, values: Sequence[object], neighbours: Neighbours, review: StoredReview
+    ) -> ReusedResult | None:
+        """See `StoredValues.take`."""
+        try:
+            return self.run.values.take(self.reader, call, values, neighbours, review)
+        except RunChanged as error:
+            raise self.run.refusal(call, str(error)) from None
 
     def review(
         self,

@@ -8,8 +8,12 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
+
+CallCounts: TypeAlias = dict[bytes, tuple[int, bytes]]
+"""By a call's digest: how often it came, and its first fingerprint."""
 
 
 class ScriptRun:
@@ -74,6 +78,17 @@ def current_script_run() -> ScriptRun:
     if _end_cells not in shell.events.callbacks["post_run_cell"]:
         shell.events.register("post_run_cell", _end_cells)
     return _RUNNING.setdefault(shell.execution_count, ScriptRun(name))
+
+
+def counts_of_run(folder_id: bytes) -> CallCounts:
+    """Return the calls that all executors of this process, or of a cell's run, have made in a folder."""
+    shell = getattr(builtins, "get_ipython", object)()
+    return _counts_by_folder(getattr(shell, "execution_count", None)).setdefault(folder_id, {})
+
+
+@lru_cache(maxsize=1)
+def _counts_by_folder(_cell: int | None) -> dict[bytes, CallCounts]:
+    return {}
 
 
 def _end_cells(result: Any) -> None:

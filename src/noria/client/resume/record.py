@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -53,7 +52,6 @@ class ResultRecord:
     symbols: SymbolTable = field(init=False)
     seed: bytes = b""
     problem: str = ""
-    _name: str = ""
     _files: dict[str, bytes] = field(default_factory=dict)
 
     def attach(self, files: UnitFiles, *, waits: bool = False) -> None:
@@ -107,7 +105,6 @@ class ResultRecord:
         self.symbols = self.reader.symbols(sent, self.values)
         if self.is_unchanged is not None and not self.is_unchanged():
             self.problem = MUTATED
-        self._name = self.reader.name
         self.reader = None
         self.values = ()
         self.is_unchanged = None
@@ -126,13 +123,6 @@ class ResultRecord:
         finished = SavedUnitResult(calls, self.shape, digest, self._files, checked, StoredResult.of(result))
         run.tables.finish(returned, self.seed, finished)
         run.report.add(SAVED, len(returned))
-        # The warning is about random numbers that repeat although the user gave no seed. That happens only in
-        # the sandbox, whose units name a runtime. A native call repeats its numbers only with the option
-        # ``seed``.
-        may_repeat = self.symbols.may_draw and bool(self.symbols.runtime)
-        for call in returned:
-            if run.outputs is not None:
+        if run.outputs is not None:
+            for call in returned:
                 run.outputs.finish(call.key, clears=True)
-            # A filter may turn the warning into an error, which must not fail a call that is already paid.
-            with suppress(Warning):
-                run.repeats.add(self._name, call, may_repeat=may_repeat)

@@ -15,10 +15,11 @@ from noria.client.files.places import saved_paths, versions_in
 from noria.client.files.report import UNOBSERVED, FileReport
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.edits import EditHistory
+from noria.client.resume.errors import RunChanged
+from noria.client.resume.option import Changed
 from noria.client.resume.outputs import OutputTracker, path_digest
 from noria.client.resume.reader import StoredResultDecoder
 from noria.client.resume.report import AGAIN, ReuseReport
-from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
 from noria.client.resume.tier import ObservedProject
@@ -69,6 +70,7 @@ class _DecodedUnit:
     files: dict[str, bytes] | None
     report: FileReport
     prints: Prints | None
+    has_changes: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +95,7 @@ class StoredValues:
         writer: PlaceWriter | None,
         edits: EditHistory | None,
         report: ReuseReport,
-        repeats: RepeatDetector,
+        changed: Changed,
     ) -> None:
         self.project: ObservedProject | None = None
         self._verdict: tuple[object, dict[str, Path] | None] = None, None
@@ -104,7 +106,7 @@ class StoredValues:
         self._writer = writer
         self._edits = edits
         self._report = report
-        self._repeats = repeats
+        self._changed = changed
         self._lock = threading.RLock()
         self._open: OrderedDict[int, _DecodedUnit] = OrderedDict()
         self._open_bytes = 0
@@ -124,6 +126,8 @@ class StoredValues:
         ------
         FileExistsError
             If the user has edited one of its files in ``output``, or two calls write one file.
+        RunChanged
+            If it ran with another secret, time zone or build of a package, and ``changed`` is not set.
         """
         row = call.earlier
         if row is None or row.result is None:
@@ -149,8 +153,7 @@ class StoredValues:
             return self._refuse(REORDERED)
         if (paths := self._restore_files(call, unit)) is None:
             return self._refuse(DELETED)
-        self._repeats.add(reader.name, call, may_repeat=unit.symbols.may_draw, is_kept=is_kept)
-        self._report.add_reused(is_kept=is_kept)
+        self._report.add_reused(is_kept=is_kept or unit.has_changes)
         printed = unit.prints[row.position] if unit.prints and row.position < len(unit.prints) else None
         return ReusedResult(
             value, unit.result, unit.log, unit.files, in_project | paths, unit.report, printed
@@ -238,6 +241,14 @@ class StoredValues:
         if reason := self._checks.rerun_reason(finished.checked, result):
             return _ReuseRejection(reason)
         arguments = [value for position in sorted(neighbours) for value in neighbours[position]]
+        changes = [] if is_kept else reader.changes(symbols, result, arguments)
+        if changes and self._changed is None:
+            raise RunChanged(
+                f"the resume folder has calls of {reader.name} from before a change to {', '.join(changes)}: "
+                'pass changed="rerun" to run them again, or changed="keep" if their results are still right'
+            )
+        if changes and self._changed == "rerun":
+            return _ReuseRejection(f"a change to {changes[0]}")
         is_whole = len(neighbours) == len(finished.calls)
         try:
             decoded = reader.decode(symbols, result, arguments, is_kept=is_kept, is_whole=is_whole)
@@ -262,6 +273,7 @@ class StoredValues:
             decoded.files,
             report,
             decoded.prints,
+            bool(changes),
         )
 
     def _pop(self, number: int) -> _DecodedUnit | None:

@@ -10,6 +10,7 @@ import os
 import sys
 import threading
 import weakref
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
@@ -25,10 +26,9 @@ from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.old_keys import EQUAL_IDS, EQUAL_IDS_NOTICE, NUMBERED_NOTICE, NUMBERED_PATHS, OldKeys
 from noria.client.resume.option import Changed
 from noria.client.resume.outputs import OutputTracker, warn_of_stale
-from noria.client.resume.program import current_script_run
+from noria.client.resume.program import counts_of_run, current_script_run
 from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.reuse import StoredValues
-from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.tables import CallRow, KeyedCall, ResumeTables, call_key
 from noria.market.requester.lifecycle.warnings import ResultsCorrected
 from noria.market.requester.machine_names import machine_name
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from noria.market.requester.status import JobView
 
 CHANGES_MAX: Final = 5
+_COUNTING: Final = threading.Lock()
 KEEP: Final = ', or changed="keep" if their results are still right'
 NO_KEEP: Final = '. "keep" could mix them up, because only code or variables tell some of them apart'
 NEW_NAME_NOTICE: Final = (
@@ -111,7 +112,6 @@ class ResumeSession:
             self.outputs = OutputTracker(files.output, superseded, self.tables, self.script, self.report)
             self.outputs.replaces_all = changed == "rerun"
             self.outputs.watch(self.folder.id)
-        self.repeats = RepeatDetector(self.folder.id, is_seeded=streams.is_seeded)
         self.sees_project = files.project is not None
         writer = None if self.sees_project else files.writer
         self.edits = (
@@ -121,7 +121,7 @@ class ResumeSession:
         )
         self.lookups = files.lookups
         self.values = StoredValues(
-            self.tables, self.checks, self.outputs, writer, self.edits, self.report, self.repeats
+            self.tables, self.checks, self.outputs, writer, self.edits, self.report, changed
         )
         self.withdraw: Callable[[bytes], object] | None = None
         self.view: Callable[[], JobView | None] = lambda: None
@@ -135,9 +135,10 @@ class ResumeSession:
         salt = streams.next_key(b"resume")
         self._salt = salt if streams.is_seeded else self.folder.fact("salt", salt)
         self._owner = os.getpid()
-        self._lock = threading.Lock()
-        self._counts: dict[bytes, tuple[int, bytes]] = {}
-        """By a call's digest: how often it came, and its first fingerprint."""
+        self._is_seeded = streams.is_seeded
+        self._counts = Counter[bytes]()
+        """By a call's digest: how often this executor has made it."""
+        self._run_counts = counts_of_run(self.folder.id)
         self._functions: set[bytes] = set()
         self._stored_functions = self.tables.paid_functions()
         self._unused_functions = self._stored_functions - self.script.functions
@@ -175,11 +176,18 @@ class ResumeSession:
             self._unused_functions.clear()
             self.report.announce(NEW_NAME_NOTICE.format(name=name))
 
-    def next_key(self, function: bytes, call: bytes, fingerprint: Fingerprint) -> bytes:
-        """Return a key that covers a call's digest, and how often that came before."""
-        with self._lock:
-            count, first = self._counts.get(call, (0, fingerprint.digest))
-            self._counts[call] = count + 1, first
+    def next_key(
+        self, function: bytes, call: bytes, fingerprint: Fingerprint, *, may_draw: bool = False
+    ) -> bytes:
+        """Return a key that covers a call's digest, and how often that came before.
+
+        If the call `may_draw` unseeded numbers, earlier executors count too, so that it gives a new sample.
+        """
+        with _COUNTING:
+            total, first = self._run_counts.get(call, (0, fingerprint.digest))
+            self._run_counts[call] = total + 1, first
+            count = total if may_draw and not self._is_seeded else self._counts[call]
+            self._counts[call] += 1
         # Equal calls with different fingerprints, such as closures from a loop, differ only in their order.
         # ``changed="keep"`` could swap their results, so `look_up` will refuse it.
         if first != fingerprint.digest:
@@ -243,6 +251,8 @@ class ResumeSession:
             return
         if sys.exception() is not None:
             self.script.is_whole = False
+        if sys.exception() is not None or self._is_interrupted:
+            self._uncount()
         self.script.executors -= 1
         try:
             banned = self.checks.conclude(self.view(), is_interrupted=self._is_interrupted)
@@ -258,6 +268,14 @@ class ResumeSession:
             )
             warn(self.banned_notice, ResultsCorrected, may_raise=False)
         warn_of_stale(stale, "another version of these calls, which no longer write such files")
+
+    def _uncount(self) -> None:
+        """Take back this executor's calls, so that a script which tries again gets their results."""
+        with _COUNTING:
+            for call, count in self._counts.items():
+                total, first = self._run_counts.pop(call)
+                if total > count:
+                    self._run_counts[call] = total - count, first
 
     def _replace_numbered(self, call: KeyedCall, *, is_new: bool) -> None:
         """Tell why a call does not get what an older release has stored, and let it displace those files."""

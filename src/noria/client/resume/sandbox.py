@@ -21,7 +21,6 @@ from noria.client.resume.tier import DecodedResult, Encode
 from noria.client.returned_objects import Conclusion
 from noria.functions.capture.pickled import SentCode
 from noria.functions.captured import Call
-from noria.functions.preludes import streams
 from noria.functions.results.positions import widens_positions
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Wei
@@ -109,14 +108,12 @@ class SandboxTier:
     def symbols(self, sent: Call) -> SymbolTable:
         """Return a unit's symbol table, still without names."""
         positions = len(sent.code.arguments)
-        may_draw = streams.HOME.encode() in sent.pieces[-1]
         return SymbolTable(
             {},
             sent.runtime,
             positions,
             sent.passes_positions,
             widens_positions(sent),
-            may_draw,
             contents=self._contents,
         )
 

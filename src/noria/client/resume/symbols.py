@@ -41,23 +41,30 @@ class SymbolTable(msgspec.Struct, frozen=True):
     """Whether the code may return array indices, as ``argsort`` does. They have 32 bits in the sandbox."""
     widens_positions: bool = False
     """Whether decoding gives such indices their native 64 bits. See `noria.functions.results.positions`."""
-    may_draw: bool = True
-    """Whether the calls may draw random numbers."""
     sets: tuple[SetOrder, ...] = ()
     optional: dict[str, bool] = {}
     """The optional dependencies of a native unit's packages, and whether miners install each."""
     zone: str = ""
     """The time zone that a native unit got from the client. It is empty for UTC."""
     contents: dict[str, str] = {}
-    """Digests of what no fingerprint covers, such as a secret's value, by the words for it in a warning.
+    """Digests of what no fingerprint covers, such as a secret's value, by the words for it in an error.
 
     One of the form ``kind:content`` is compared only with those of its kind.
     """
 
-    def changed_contents(self, present: SymbolTable) -> list[str]:
-        """Return the `contents` that are known to differ in the `present` call."""
+    def changes(self, present: SymbolTable, *, is_on_miners: bool) -> list[str]:
+        """Name what no fingerprint covers, but is known to differ in the `present` call."""
         pairs = ((name, old, present.contents.get(name, old)) for name, old in self.contents.items())
-        return [name for name, old, new in pairs if old != new and old.split(":")[:-1] == new.split(":")[:-1]]
+        found = [
+            name for name, old, new in pairs if old != new and old.split(":")[:-1] == new.split(":")[:-1]
+        ]
+        if self.zone != present.zone:
+            found.append(f"the time zone, from {self.zone or 'UTC'} to {present.zone or 'UTC'}")
+        # This machine's jail has all packages, whatever the script imports.
+        for name, is_installed in present.optional.items() if is_on_miners else ():
+            if self.optional.get(name, is_installed) != is_installed:
+                found.append(f"the use of the optional package {name}")
+        return found
 
     def is_reordered(self, present: SymbolTable) -> bool:
         """Return whether a set of the `present` call may have had another order in this unit."""

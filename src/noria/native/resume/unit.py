@@ -14,7 +14,6 @@ import msgspec
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.identity.fingerprint import Fingerprint, digest_of
 from noria.client.resume.old_keys import EQUAL_IDS, NUMBERED_PATHS
-from noria.client.resume.reader import warn_of_contents
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.stored import pack, unpack
 from noria.client.resume.symbols import SetOrder
@@ -85,8 +84,10 @@ class ResumedUnit:
         if history is not None:
             seed = history.seed_for(seed, began, is_prepaid=self.is_prepaid)
         continued = {call.earlier.seed for call in record.calls if call.earlier is not None}
-        if has_checkpoint:
-            continued = set(filter(self._may_continue, continued))
+        if has_checkpoint or self.is_prepaid:
+            continued = {
+                each for each in continued if self._may_continue(each, has_checkpoint=has_checkpoint)
+            }
         while run.tables.is_mixed(seed) and seed not in continued:
             seed = blake3(seed)  # A fresh start must not find the other version's checkpoint or result.
         self._is_kept |= run.tables.is_mixed(seed)
@@ -99,8 +100,6 @@ class ResumedUnit:
             self.attempts.observer = CallObserver(
                 history, record.seed, key, version, began, inherits=inherits
             )
-        if self.attempts.checkpoint is not None and (earlier := run.tables.symbols(seed)) is not None:
-            warn_of_contents(f"checkpoints in {run.folder.path}", earlier, record.symbols)
         self._take_over_prepayments()
         self._has_other_files = False
         self._has_stored_pickles = False
@@ -109,8 +108,7 @@ class ResumedUnit:
         if (self.is_prepaid or has_checkpoint) and not record.problem:
             if self._is_kept:
                 run.tables.add_mixed(seed)
-            if has_checkpoint and (record.symbols.sets or record.symbols.contents):
-                run.tables.add_symbols(seed, record.symbols)
+            run.tables.add_symbols(seed, record.symbols)
             run.tables.begin(begun, seed, is_paid=self.is_prepaid)
         if self._is_kept:
             record.calls = [replace(call, fingerprint=call.fingerprint | MIXED) for call in record.calls]
@@ -207,17 +205,25 @@ class ResumedUnit:
             return call
         return replace(call, fingerprint=self._run.tables.fingerprint(row.fingerprint))
 
-    def _may_continue(self, seed: bytes) -> bool:
-        """Treat a reordered set as a change, because a checkpoint may hold a position in that set."""
+    def _may_continue(self, seed: bytes, *, has_checkpoint: bool) -> bool:
+        """Look for changes beyond the fingerprint. A checkpoint may even hold a position in a set."""
         run = self._run
-        begun = run.tables.symbols(seed)
-        if begun is None or not begun.is_reordered(self._record.symbols):
+        present = self._record.symbols
+        if (begun := run.tables.symbols(seed)) is None:
+            return True
+        changes = [
+            f"is from before a change to {each}"
+            for each in begun.changes(present, is_on_miners=self.is_prepaid)
+        ]
+        if has_checkpoint and begun.is_reordered(present):
+            changes.append("got a set in another order")
+        if not changes:
             return True
         if run.changed not in ("keep", "rerun"):
             raise run.refusal(
                 self._record.calls[0],
-                f"{run.folder.path} has an unfinished call that got a set in another order: pass "
-                'changed="rerun" to start it anew, or changed="keep" to continue from its checkpoint',
+                f"{run.folder.path} has an unfinished call that {changes[0]}: pass "
+                'changed="rerun" to start it anew, or changed="keep" to continue it',
             )
         run.tables.add_mixed(seed)
         return run.changed == "keep"

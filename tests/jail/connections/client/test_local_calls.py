@@ -5,13 +5,14 @@ import socket
 import time
 import warnings
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import joblib
 import pytest
 
 import noria.joblib  # noqa: F401
-from noria import CallRetried, ConnectionTrouble, NativeExecutor, Pool
+from noria import CallRetried, ConnectionTrouble, NativeExecutor, Pool, RunChanged
 from noria.jail.connections.repeats import with_repeat
 from noria.jail.protocol.notes import UNDELIVERED, connection_lines
 from noria.native.bootstrap.chunks import LONG_NS
@@ -152,10 +153,12 @@ def test_a_renewed_secret_resumes_and_an_interrupted_call_warns(server):
     finally:
         executor.shutdown(stop_running=True)
     assert not server.said(CallRetried)
-    with local(server, resume="run", secrets={"TOKEN": "new"}) as executor:
+    renewed = partial(local, server, resume="run", secrets={"TOKEN": "new"})
+    with renewed() as executor, pytest.raises(RunChanged, match="a change to the secret TOKEN"):
+        executor.submit(work, 1)
+    with renewed(changed="keep") as executor:
         assert [executor.submit(work, number).result() for number in (1, 2, 3)] == ["old", "new", "new"]
     assert server.requests == [1, 2, 2, 3]
-    assert any("a change in the secret TOKEN" in each for each in server.said(RuntimeWarning))
     (warning,) = server.said(CallRetried)
     assert "an earlier run has begun a call" in warning
     assert not list(Path("run").rglob("started"))

@@ -16,6 +16,8 @@ from noria.client.resume.identity.plain import plain
 from noria.client.resume.identity.sources import SourceLayout, packages_in
 from noria.client.resume.identity.steps import StepOutline
 from noria.functions.captured import STANDARD, Call, CapturedFunction
+from noria.functions.preludes.patch_code import packed_modules
+from noria.functions.preludes.streams import may_draw
 from noria.primitives.hashes import blake3
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.decoder import decode
@@ -46,7 +48,7 @@ class SandboxIdentities:
     def of(self, fn: Callable[..., Any]) -> SandboxIdentity:
         """Copy a function as it is now."""
         try:
-            return SandboxIdentity(self._choice.capture(fn), self._fingerprint)
+            return SandboxIdentity(self._choice.capture(fn), self._fingerprint, bool(self._choice.bundle))
         except UnencodableValue as error:
             # The serialiser's frames would not help the user.
             raise error.with_traceback(None) from None
@@ -70,9 +72,14 @@ class SandboxIdentity:
     """The `FunctionIdentity` of a function in the sandbox."""
 
     def __init__(
-        self, captured: CapturedFunction, fingerprint: Callable[[str, StepOutline, StepOutline], Fingerprint]
+        self,
+        captured: CapturedFunction,
+        fingerprint: Callable[[str, StepOutline, StepOutline], Fingerprint],
+        has_packages: bool,
     ) -> None:
         self.name = captured.name
+        self.may_draw = has_packages
+        """Whether any of its calls so far may draw random numbers."""
         self._captured = captured
         self._fingerprint = fingerprint
         self._shared = {id(one) for one in captured.objects}
@@ -122,7 +129,9 @@ class SandboxIdentity:
         if call.runtime != STANDARD.runtime:
             sizes, (part,), *_ = decode(part[:-4])
         encodings = EncodingHasher(buffers, sizes)
+        self.may_draw = self.may_draw or may_draw(part)
         if head not in self._functions:
+            self.may_draw = self.may_draw or may_draw(head.replace(packed_modules(), b""))
             _, steps, data = decode(head[12 : 12 + int.from_bytes(head[8:12])])
             entry = encodings.content(data)
             outline = StepOutline(steps, entry, encodings, call.code.function)
