@@ -110,6 +110,17 @@ def changes(*, everywhere: bool = False) -> list[str]:
     return list(_changed)[:NAMES_MAX]
 
 
+def accept_changes() -> None:
+    """Let `changes` name only what happens from now on, also inside the objects that a request has stored."""
+    for batch in _batches + _late:
+        stored = [
+            (_label(watch, key), new) for watch in batch.suspects() for key, _, new in watch.differences()
+        ]
+        batch.accept()
+        _late.append(Batch(_walk.follow(stored, LATE_OBJECTS_MAX)))
+    _changed.clear()
+
+
 def _sample() -> list[Batch]:
     """Return the batches that this request checks. Of many, hosts take the nearest and a random one."""
     if len(_batches) < 2 or _walk.thorough:

@@ -48,6 +48,7 @@ from noria.market.requester.machine_names import machine_name
 from noria.network.config import ProtocolSpec
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
@@ -133,6 +134,7 @@ class HostedApp:
         *,
         replace_variables: bool = False,
         at_once: bool = False,
+        allowed: Allowed = NOTHING_ALLOWED,
     ) -> InstalledVersion:
         """Try a version on this machine, open the application unless it is open, and install the version.
 
@@ -144,6 +146,8 @@ class HostedApp:
             Continue even if the running version has environment variables. The new ones replace them.
         at_once
             Do not wait until new hosts are final. A reorganisation can then empty the application.
+        allowed
+            With ``SandboxWarning``, a request may change memory, although the hosts forget that.
         """
         basis = BaseVersion()
         ended = None
@@ -158,7 +162,7 @@ class HostedApp:
             kept = ended.options if ended else None
         await self.warn_of_rescued_data(basis)
         owned = pack((kept or NOTHING_KEPT).without(terms.reset)).obeying(self._command_key())
-        await try_start(owned, show_log)
+        await try_start(owned, show_log, name=self.name, allowed=allowed)
         if not old:
             await self.lease.await_enrolment(self.report)
             await self._open_lease(terms, ended, None)

@@ -8,6 +8,7 @@ import re
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -16,12 +17,14 @@ import msgspec
 
 from noria.hosting.advice import LoggedWarnings
 from noria.hosting.client.packing import Packed
+from noria.hosting.client.trial_visits import TrialVisitor
 from noria.hosting.host.store import AppStore
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse, parse_response
 from noria.hosting.machine import Position, Step, Write, step
 from noria.hosting.runner import App, Chunks, Runner
 from noria.hosting.state import KEY_BYTES, clock_of, state_of
 from noria.hosting.version import CHUNK_BYTES, CannotHost, InvalidVersion, Read, Update, read_file
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.text import one_line
 from noria.work.files.manifest import Entry, Folder
@@ -32,6 +35,8 @@ from noria.work.units.receipts import Status
 OnLog = Callable[[bytes], None]
 REQUEST_SECONDS: Final = 30
 START_SECONDS: Final = 600
+VISITS_SECONDS: Final = 60
+"""How long a deployment tries requests. Usual applications need a few seconds."""
 
 
 class LocalApp:
@@ -74,6 +79,17 @@ class LocalApp:
         """Log the random values that the start-up keeps in memory. This may take two more start-ups."""
         async with self._turn:
             self._on_log(await warning_of_draws(self._runner, self.position, self))
+
+    async def check_memory(self, name: str) -> None:
+        """Raise `CannotHost` if a request on trial changes memory that is no cache."""
+        try:
+            async with self._turn, asyncio.timeout(VISITS_SECONDS):
+                loss = await TrialVisitor(name, self._runner, self.position, self).find_loss()
+        except TimeoutError:
+            self._on_log(b"noria: the trial is too slow to tell whether requests lose changes to memory\n")
+            return
+        if loss:
+            raise CannotHost(f"{one_line(loss)}. To deploy it anyway, pass --allow SandboxWarning")
 
     async def visit(self, request: HttpRequest) -> HttpResponse:
         """Return the application's response, or raise `HttpError`."""
@@ -145,11 +161,22 @@ async def running(
             await runner.close()
 
 
-async def try_start(packed: Packed, on_log: OnLog = lambda _: None) -> None:
-    """Run the start-up without a state, or raise `CannotHost`. `on_log` gets its warnings and traceback."""
+async def try_start(
+    packed: Packed, on_log: OnLog = lambda _: None, *, name: str = "app", allowed: Allowed = NOTHING_ALLOWED
+) -> None:
+    """Run the start-up without a state, and some requests, or raise `CannotHost`.
+
+    `on_log` gets the start-up's warnings and traceback. `name` is the one that the application will have.
+    """
+    visits = packed.settings.kind == "python" and "SandboxWarning" not in allowed
+    if visits:
+        entries = [*packed.version.entries, Entry("noria/trial-visits", 0, ())]
+        packed = replace(packed, version=Folder(entries, CHUNK_BYTES, packed.version.salt))
     with TemporaryDirectory() as folder:
         async with running(packed, Path(folder), on_log, thorough=False) as app:
             await app.check_draws()
+            if visits:
+                await app.check_memory(name)
 
 
 # Warns of the random values that a start-up keeps in memory. `noria.hosting.adapter.draws` says how.
