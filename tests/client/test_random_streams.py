@@ -155,13 +155,10 @@ def test_numpy_alone_does_not_change_a_repeated_unit(science):
     assert futures[0].receipt.unit_id == futures[1].receipt.unit_id
 
 
-def test_a_copied_generator_causes_a_warning():
+def test_a_generator_that_several_calls_get_as_an_argument_causes_a_warning():
     with LocalExecutor(1) as local:
         own = [random.Random(seed) for seed in range(2, 5)]
         assert list(local.map(from_argument, own)) == [each.random() for each in own]
-        assert local.submit(from_shared, 0).result() == random.Random(1).random()
-        with pytest.warns(RepeatedRandomNumbers, match="from_shared"):
-            local.submit(from_shared, 1)
     with LocalExecutor(1) as local, pytest.warns(RepeatedRandomNumbers, match="from_argument"):
         list(local.map(from_argument, [SHARED] * 2, chunksize=2))
 

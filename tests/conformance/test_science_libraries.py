@@ -18,7 +18,6 @@ from tests.science.units import load, run
 pytestmark = [
     pytest.mark.conformance,
     pytest.mark.timeout(3600),
-    pytest.mark.filterwarnings("ignore::noria.functions.results.notices.SandboxWarning"),
 ]
 
 PASSED_MIN = {"numpy": 1500, "scipy": 600, "pandas": 1050, "sklearn": 450}

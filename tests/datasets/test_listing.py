@@ -23,7 +23,7 @@ SAMPLE = {"patients.csv": b"age\n30\n50\n", "codes/é.txt": "\x9b2J".encode()}
 LISTING = Listing("cardio", b"c" * 32, OWNER.address, b"d" * 32, b"k" * 32, 64, SAMPLE)
 SCRIPT = """\
 def main(min_age):
-    print("counting", hash(1.5))
+    print("counting", (1.5).__hash__())
     ages = open("patients.csv").readlines()[1:]
     return sum(int(age) >= min_age for age in ages), open("codes/é.txt").read()
 """

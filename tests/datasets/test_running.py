@@ -108,7 +108,7 @@ def test_the_log_cannot_control_a_terminal(data):
 
 
 def test_warnings_of_the_source_and_of_the_run_are_logged(data):
-    outcome = run(data, "return [hash(1.5), *{0.5, 1.5}]")
+    outcome = run(data, "return [(1.5).__hash__(), *{0.5, 1.5}]")
     assert [text[:14] for text in outcome.warnings] == ["hash() has 32 ", "a set of float"]
     assert outcome.log.splitlines() == [f"warning: {text}" for text in outcome.warnings]
 

@@ -2,7 +2,6 @@
 
 import ctypes
 import multiprocessing
-import random
 import sys
 import threading
 from pathlib import Path
@@ -14,10 +13,7 @@ from tqdm import tqdm
 
 from noria import CannotTravel, FileNotSent, Pool, SandboxWarning
 from noria.client.files.renaming import CURRENT, Renaming
-from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers
 from noria.functions.captured import capture
-from noria.native.functions import NativeFunction
-from noria.native.image.sole_worker import SoleWorker
 from tests.native.image_fixtures import script  # noqa: F401
 from tests.native.jails import require_jail
 
@@ -103,43 +99,6 @@ def test_a_package_that_names_a_missing_module_is_advised_to_travel_whole():
         capture(lambda: multiprocessing.Queue())
     refusal.value.package = "loguru"
     assert 'pass packages=["loguru"]' in str(refusal.value)
-
-
-@pytest.mark.soak
-def test_a_single_worker_warns_of_a_generator_only_if_its_numbers_repeat(script):  # noqa: F811
-    text = """
-        import functools, random, dice
-        OWN = random.Random(2)
-        def own(_): return OWN.random()
-        def bound(generator, _): return generator.random()
-        def repeats(opened, function):
-            with warnings.catch_warnings(record=True) as seen, opened:
-                warnings.simplefilter("always")
-                numbers = [one for _ in range(2) for one in opened.map(function, range(2), chunksize=1)]
-            has_warned = any(one.category is noria.RepeatedRandomNumbers for one in seen)
-            assert has_warned == (len(set(numbers)) < 4), (numbers, has_warned)
-            return has_warned
-        pool = functools.partial(noria.Pool, 1, native=True, local=True)
-        assert not repeats(NativeExecutor.local(1), dice.roll)
-        assert not repeats(pool(), own)
-        assert repeats(NativeExecutor.local(1), own)
-        assert repeats(pool(maxtasksperchild=1), dice.roll)
-        assert repeats(pool(), functools.partial(bound, OWN))
-    """
-    script(text, dice="import random\nRNG = random.Random(1)\ndef roll(_): return RNG.random()")
-
-
-GENERATOR = random.Random(1)
-
-
-def test_a_modules_generator_continues_in_a_sole_worker_until_another_function_replaces_it():
-    options = {"streams": RandomStreams(), "sole_worker": SoleWorker()}
-    function = NativeFunction(lambda: GENERATOR.random(), **options)
-    function.call(())
-    function.call(())
-    NativeFunction(abs, **options).call([1])
-    with pytest.warns(RepeatedRandomNumbers):
-        function.call(())
 
 
 def test_the_sandbox_gets_the_array_settings_of_dask(science):

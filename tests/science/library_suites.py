@@ -78,4 +78,4 @@ def download_tests(library, folder):
 
 def run_suite(program, library, archive):
     """Map the id of each test that was not skipped to "passed" or to its failure."""
-    return run(program, run_modules, archive, modules_of(library), CASES)
+    return run(program, run_modules, archive, modules_of(library), CASES, allow=["SandboxWarning"])

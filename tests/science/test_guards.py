@@ -1,9 +1,12 @@
-"""A floating-point check that cannot work in the sandbox causes a warning, and only such a check does."""
+"""A floating-point check that cannot work in the sandbox fails a call in which it may have mattered."""
+
+import warnings
+from functools import partial
 
 import numpy as np
 import pytest
 
-from noria.functions.results.notices import SandboxWarning
+from noria import LocalExecutor, SandboxWarning
 from tests.science.units import run
 
 
@@ -30,14 +33,68 @@ def execute(code):
         "with warnings.catch_warnings(action='error', category=RuntimeWarning): pass",
     ],
 )
-def test_a_guard_causes_a_warning(program, code):
-    with pytest.warns(SandboxWarning, match="np.errstate.* has no effect"):
-        assert run(program, execute, f"{code}\nresult = 3") == 3
+def test_a_guard_fails_a_call_that_is_not_observed(program, code):
+    with pytest.raises(SandboxWarning, match=r"np.errstate.* has no effect"):
+        run(program, execute, code)
 
 
-def test_the_callers_guard_causes_a_warning(program):
-    with np.errstate(divide="raise"), pytest.warns(SandboxWarning, match="divide='raise' has no effect"):
-        run(program, execute, "")
+@pytest.fixture(scope="module")
+def executor(science):
+    with LocalExecutor(1) as executor:
+        yield executor
+
+
+def guarded(expression, **modes):
+    with warnings.catch_warnings(action="ignore" if modes else "error"), np.errstate(**modes):
+        try:
+            return np.asarray(eval(expression, {"np": np, "x": np.arange(3.0)})).tolist()
+        except (FloatingPointError, RuntimeWarning):
+            return "caught"
+
+
+@pytest.mark.parametrize(
+    ("expression", "modes"),
+    [
+        ("np.minimum(np.float64(5) / np.float64(0), 100)", {"divide": "raise"}),
+        ("np.log(x) > 0", {}),
+        ("np.sqrt(x - 1) > 0", {"divide": "warn", "invalid": "raise"}),
+        ("np.full(3, 1e308).sum() > 0", {"over": "raise"}),
+        ("np.exp(-1000 * x)", {"all": "raise"}),
+        ("np.int64(2) / np.int64(0) > 0", {"divide": "raise"}),
+        ("np.array([np.nan]).astype(int) * 0", {"invalid": "raise"}),
+    ],
+)
+def test_a_guard_that_would_have_raised_fails_the_call(executor, expression, modes):
+    assert guarded(expression, **modes) == "caught"
+    with pytest.raises(SandboxWarning, match="has no effect"):
+        executor.submit(guarded, expression, **modes).result()
+
+
+@pytest.mark.parametrize(
+    ("expression", "modes"),
+    [
+        (
+            "(x * x / 2).sum() ** 2 + np.int64(7) // 2 - np.float32(2) * 0 + np.sqrt(x @ x + 4)",
+            {"all": "raise"},
+        ),
+        ("np.float64(2) * x + np.float64(1) / np.int64(4) + divmod(np.float64(7), 2)[1]", {}),
+        ("1 / x", {"invalid": "raise"}),
+        ("np.int64(2**62) * 4", {"over": "raise"}),
+    ],
+)
+def test_a_guard_that_misses_nothing_gives_the_native_result(executor, expression, modes):
+    assert (
+        list(executor.map(partial(guarded, **modes), [expression] * 2, chunksize=2))
+        == [guarded(expression, **modes)] * 2
+    )
+
+
+def test_the_callers_guard_fails_only_a_call_that_it_would_have_stopped(executor):
+    with np.errstate(divide="raise"):
+        futures = [executor.submit(np.log2, np.full(1, number)) for number in (4.0, 0.0)]
+    assert futures[0].result() == 2
+    with pytest.raises(SandboxWarning, match="divide='raise' has no effect"):
+        futures[1].result()
 
 
 def test_other_settings_and_the_libraries_own_guards_are_quiet(program, recwarn):

@@ -1,4 +1,4 @@
-"""An overflow of 32-bit integers gives the native value, an error or a warning."""
+"""An overflow of 32-bit integers gives the native value, or fails the call."""
 
 import collections
 import json
@@ -42,8 +42,7 @@ def test_positions_give_the_native_value(program, group):
 
 
 def test_values_that_cannot_be_stored_are_refused(program):
-    with pytest.warns(SandboxWarning, match="overflow: an index"):
-        results = run(program, evaluate, SETUP, REFUSED)
+    results = run(program, evaluate, SETUP, REFUSED, allow=[SandboxWarning])
     causes = "OverflowError: overflow"
     assert {name: value for name, value in results.items() if not str(value).startswith(causes)} == {}
 
@@ -58,8 +57,8 @@ def test_floats_that_cannot_be_stored_are_refused(program, kind):
 
 @pytest.mark.parametrize("setup", ["", "np.int32"])
 @pytest.mark.parametrize("reading", ["view(np.int64)", "view(dtype='u1')", "tobytes()[4]"])
-def test_the_bytes_of_positions_cause_a_warning(program, setup, reading):
-    with pytest.warns(SandboxWarning, match="view or tobytes reads 32-bit integers"):
+def test_the_bytes_of_positions_fail_the_call(program, setup, reading):
+    with pytest.raises(SandboxWarning, match="view or tobytes reads 32-bit integers"):
         run(program, evaluate, setup, [f"np.arange(4).argsort().{reading}"])
 
 
@@ -92,31 +91,30 @@ def test_an_index_beyond_32_bits_ends_its_call(program, size):
     assert outcome(program, group.archive) == ([2], True)
 
 
-def test_int32_wraps_as_it_does_natively_and_warns(program):
-    with pytest.warns(SandboxWarning, match="wrap around as int32"):
-        assert run(program, evaluate, "", WRAPPING) == native("", WRAPPING)
+def test_int32_wraps_as_it_does_natively_if_that_is_allowed(program):
+    assert run(program, evaluate, "", WRAPPING, allow=[SandboxWarning]) == native("", WRAPPING)
 
 
 @pytest.mark.parametrize("setup", ["", "np.argsort([1])"])
 @pytest.mark.parametrize("array", SPELLINGS)
-def test_every_spelling_of_int32_warns(program, setup, array):
-    with pytest.warns(SandboxWarning, match="32-bit integers overflow"):
+def test_every_spelling_of_int32_fails(program, setup, array):
+    with pytest.raises(SandboxWarning, match="32-bit integers overflow"):
         run(program, evaluate, setup, [f"({array}) ** 2"])
 
 
-def test_integers_of_unknown_origin_warn(program):
-    with pytest.warns(SandboxWarning, match="has 64 bits"):
-        assert run(program, lambda: (np.full(1, 70_000, "l") ** 2).tolist()) == [70_000**2]
+def test_integers_of_unknown_origin_fail(program):
+    with pytest.raises(SandboxWarning, match="has 64 bits"):
+        run(program, lambda: (np.full(1, 70_000, "l") ** 2).tolist())
 
 
 @pytest.mark.parametrize("size", [1, 100_000])
 @pytest.mark.parametrize("kind", ["int32", "Int32"])
-def test_a_narrow_column_in_a_nested_table_warns(program, kind, size):
+def test_a_narrow_column_in_a_nested_table_fails(program, kind, size):
     def square(data):
         return int((data["tables"][0].a ** 2).max()), int(np.argmax([1]))
 
     table = pytest.importorskip("pandas").DataFrame({"a": [70_000] * size}, dtype=kind)
-    with pytest.warns(SandboxWarning, match="32-bit integers overflow"):
+    with pytest.raises(SandboxWarning, match="32-bit integers overflow"):
         run(program, square, {"tables": [table]})
 
 
@@ -126,14 +124,14 @@ def test_a_table_with_texts_causes_no_warning(program, size):
     assert run(program, lambda _: largest_square(np.arange(70_000)), table) == 69_999**2
 
 
-def test_int32_in_a_helper_of_a_script_warns(program, tmp_path):
+def test_int32_in_a_helper_of_a_script_fails(program, tmp_path):
     (tmp_path / "helper.py").write_text("import numpy as np\nVALUES = np.full(1, 70_000, '=i4')\n")
     (path := tmp_path / "square.py").write_text("import helper\ndef main():\n    return helper.VALUES**2\n")
-    with pytest.warns(SandboxWarning, match="wrap around as int32"):
-        assert json.loads(outcome(program, read_script(path).function("main").call((), {}))) == [605_032_704]
+    with pytest.raises(SandboxWarning, match="wrap around as int32"):
+        outcome(program, read_script(path).function("main").call((), {}))
 
 
-def test_a_narrow_array_in_a_sent_package_warns(science, tmp_path, monkeypatch):
+def test_a_narrow_array_in_a_sent_package_fails(science, tmp_path, monkeypatch):
     def square():
         import narrow
 
@@ -141,8 +139,8 @@ def test_a_narrow_array_in_a_sent_package_warns(science, tmp_path, monkeypatch):
 
     (tmp_path / "narrow.py").write_text("import numpy as np\nVALUES = np.full(1, 70_000, 'i4')\n")
     monkeypatch.syspath_prepend(tmp_path)
-    with LocalExecutor(1, packages=["narrow"]) as executor, pytest.warns(SandboxWarning, match="are int32"):
-        assert executor.submit(square).result() == ([70_000**2], 0)
+    with LocalExecutor(1, packages=["narrow"]) as executor, pytest.raises(SandboxWarning, match="are int32"):
+        executor.submit(square).result()
 
 
 def test_a_masked_array_of_floats_becomes_int32(program):
@@ -150,9 +148,9 @@ def test_a_masked_array_of_floats_becomes_int32(program):
     assert run(program, lambda: values.astype(np.int32).tolist()) == [1, None]
 
 
-def test_large_floats_that_become_int32_warn(program):
-    with pytest.warns(SandboxWarning, match="nearest int32"):
-        assert run(program, lambda: np.array([1e10, -2.5]).astype(np.int32).tolist()) == [2**31 - 1, -2]
+def test_large_floats_that_become_int32_fail(program):
+    with pytest.raises(SandboxWarning, match="nearest int32"):
+        run(program, lambda: np.array([1e10, -2.5]).astype(np.int32).tolist())
 
 
 def test_a_cast_that_must_keep_values_refuses_fractions(program):
@@ -168,10 +166,10 @@ def checksum(values):
     return total.tolist()
 
 
-def test_a_hash_of_int32_arguments_is_native(program):
+def test_a_hash_of_int32_arguments_fails_with_its_line(program):
     values = np.arange(50, dtype=np.int32)
-    with pytest.warns(SandboxWarning, match=r"test_overflow.py, line \d+"):
-        assert run(program, checksum, values) == checksum(values)
+    with pytest.raises(SandboxWarning, match=r"test_overflow.py, line \d+"):
+        run(program, checksum, values)
 
 
 def test_a_cast_that_names_int32_wraps_without_a_warning(program):
@@ -183,12 +181,12 @@ def test_a_cast_that_names_int32_wraps_without_a_warning(program):
     assert run(program, low_bits) == ([0], [5])
 
 
-def test_positions_beside_int32_widen_and_warn(program):
+def test_positions_beside_int32_fail(program):
     def mixed():
         return int((np.arange(100_000, dtype=np.int32).argsort() ** 2).max())
 
-    with pytest.warns(SandboxWarning, match="has 64 bits"):
-        assert run(program, mixed) == 99_999**2
+    with pytest.raises(SandboxWarning, match="has 64 bits"):
+        run(program, mixed)
 
 
 def largest_square(values):
@@ -199,14 +197,11 @@ def test_a_plain_function_is_checked_when_its_arguments_need_the_runtime(program
     assert run(program, largest_square, np.arange(70_000)) == 69_999**2
 
 
-def test_each_call_of_a_group_is_checked_and_has_its_own_warnings(program):
+def test_each_call_of_a_group_is_checked(program):
     calls = [(np.arange(70_000),), (np.arange(69_998),)]
-    small = capture(lambda kind: (np.full(1, 70_000, kind) ** 2).tolist(), SCIENCE).group(
-        [("i4",), ("i8",)] * 2
-    )
-    with pytest.warns(SandboxWarning) as heard:
-        assert outcome(program, small.archive) == [[605_032_704], [70_000**2]] * 2
-    assert len(heard) == 2
+    square = capture(lambda kind: (np.full(1, 70_000, kind) ** 2).tolist(), SCIENCE)
+    with pytest.raises(SandboxWarning, match="wrap around as int32"):
+        outcome(program, square.group([("i8",), ("i4",), ("i8",)]).archive)
     assert outcome(program, capture(largest_square).group(calls).archive) == [69_999**2, 69_997**2]
 
 
@@ -273,8 +268,8 @@ def size_by_local_alias(values):
 
 
 @pytest.mark.parametrize("function", [size_by_local_alias, lambda values: rank(values).nbytes])
-def test_the_size_of_positions_from_a_renamed_function_causes_a_warning(program, function):
-    with pytest.warns(SandboxWarning, match="positions"):
+def test_the_size_of_positions_from_a_renamed_function_fails_the_call(program, function):
+    with pytest.raises(SandboxWarning, match="positions"):
         run(program, function, np.ones(3))
 
 
@@ -343,7 +338,7 @@ def test_the_bytes_of_numbers_are_not_taken_for_a_type(program):
     noise = np.frombuffer(b"'i4' u2 " * 300)
     arguments = [noise, noise.reshape(2, -1), noise.tolist(), noise.view(complex)]
     assert run(program, lambda *_: largest_square(np.arange(70_000)), *arguments) == 69_999**2
-    with pytest.warns(SandboxWarning, match="32-bit integers overflow"):
+    with pytest.raises(SandboxWarning, match="32-bit integers overflow"):
         run(program, lambda *_: largest_square(np.arange(70_000)), *arguments, "i4")
 
 
@@ -372,10 +367,9 @@ def test_the_compiled_modules_match_their_source():
 
 @pytest.mark.long
 @given(st.integers(0, 40) | st.integers(0, 2**32 - 1), st.binary(max_size=40))
-def test_hostile_warnings_are_refused_or_printable(length, rest):
-    with warnings.catch_warnings(record=True, action="always") as heard:
-        try:
-            assert without_notices(MARK + length.to_bytes(4, "big") + rest, Allowed()) == rest[length:]
-        except MalformedValue:
-            assert not heard
-    assert all(str(each.message).isprintable() for each in heard)
+def test_hostile_notices_are_refused_or_printable(length, rest):
+    try:
+        found = without_notices(MARK + length.to_bytes(4, "big") + rest, Allowed())
+    except (MalformedValue, SandboxWarning) as error:
+        found = str(error)
+    assert found == rest[length:] or found.isprintable()

@@ -1,4 +1,4 @@
-"""SciPy's functions with integer parameters give the native value or a warning."""
+"""SciPy's functions with integer parameters give the native value or an error."""
 
 import numpy as np
 import pytest
@@ -48,8 +48,8 @@ def test_integers_take_the_native_formula(program):
         "stats.ksone.sf(1e-5, 10**10)",
     ],
 )
-def test_a_parameter_beyond_32_bits_causes_a_warning(program, expression):
-    with pytest.warns(SandboxWarning, match=r"scipy\.special\.\w+ got an integer parameter of 2\^31"):
+def test_a_parameter_beyond_32_bits_fails_the_call(program, expression):
+    with pytest.raises(SandboxWarning, match=r"scipy\.special\.\w+ got an integer parameter of 2\^31"):
         run(program, evaluate, expression)
 
 

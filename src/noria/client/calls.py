@@ -23,10 +23,11 @@ from noria.client.maps.item_globals import with_item_globals
 from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
-from noria.client.set_order import warn_of_set_order
+from noria.client.set_order import check_set_order
 from noria.client.survey import CodeWatch, attributes, is_own, uses, variables_of
 from noria.functions.capture.large.repeats import repeated_values
 from noria.functions.capture.pickling_hooks import guest_text
+from noria.functions.capture.state.sent_globals import global_generators, set_orders
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
 from noria.functions.captured import Call, CapturedFunction
 from noria.functions.preludes.clock import RunClock, may_read_clock
@@ -38,6 +39,7 @@ from noria.functions.preludes.shortcuts import with_shortcuts
 from noria.functions.preludes.streams import KeyWriter, may_draw
 from noria.functions.results.decode import decode_result
 from noria.functions.results.positions import positions_finisher
+from noria.primitives.differences import Allowed
 from noria.primitives.hashes import blake3
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.encoder import SCALARS, encode
@@ -111,7 +113,10 @@ class PreparedFunction:
         self._reads_clock = bool(choice.bundle) or may_read_clock(own)
         objects = self._captured.objects if streams and self._draws else []
         self._states_of = streams.state_finder(own, objects) if streams else generator_states
-        self._generators = self._states_of(objects)
+        # The calls themselves report whether they draw from these.
+        self._in_globals = global_generators(self._captured.bound) if objects else []
+        self._generators = self._states_of(objects) - generator_states(self._in_globals, 0)
+        self._orders = set_orders(self._captured.bound, self._captured.code.values())
         if self._generators:
             self._generators -= generator_states(idle_generators(function, objects), 0)
         self._writers: dict[bytes, KeyWriter] = {}
@@ -143,6 +148,8 @@ class PreparedFunction:
             own = self._own_part(self._sent)
             self._draws |= may_draw(own)
             self._reads_clock |= may_read_clock(own)
+            self._in_globals = global_generators(self._sent.bound)
+            self._orders = set_orders(self._sent.bound, self._sent.code.values())
         self._late = LateGlobals(
             self.name, expects_late=is_extended or self._sent.computes_names or not items
         )
@@ -168,13 +175,14 @@ class PreparedFunction:
         encode_call = partial(self._for_runtime().call, repeated=self._repeated_in_batch(positional))
         call = _briefly(encode_call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
-        warn_of_set_order(self.name, self._function, [positional], named or {})
+        check_set_order(self.name, self._function, [positional], named or {}, call.setup.allowed)
         self._check_code(call.code)
         self._check_late(call, index)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(positional, named or {}, index, call if self._sent is self._captured else None)]
-        return self._observed(self._keyed(call, list(keys or usual)))
+        call = self._keyed(call, list(keys or usual))
+        return self._observed(call, (keys or usual)[0])
 
     def group(
         self,
@@ -192,13 +200,14 @@ class PreparedFunction:
         call = _briefly(self._for_runtime().group, calls, fuel)
         if len(calls) > 1 and call.needs_own_unit:
             raise NeedsOwnUnit
-        warn_of_set_order(self.name, self._function, calls, {})
+        check_set_order(self.name, self._function, calls, {}, call.setup.allowed)
         self._check_code(call.code)
         self._check_late(call, first)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
-        return self._observed(self._keyed(call, list(keys or usual)))
+        call = self._keyed(call, list(keys or usual))
+        return self._observed(call, (keys or usual)[0])
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -216,7 +225,7 @@ class PreparedFunction:
         values = (*positional, *named.values())
         # This argument replaces the generator inside a returned distribution.
         states = (
-            generator_states(self.objects)
+            generator_states(self.objects) - generator_states(self._in_globals, 0)
             if self._generators and "random_state" in named
             else self._generators
         )
@@ -262,7 +271,7 @@ class PreparedFunction:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys)
 
-    def _observed(self, call: Call) -> Call:
+    def _observed(self, call: Call, key: bytes = b"") -> Call:
         self._choice.versions.add(call.unsent.versions)
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
@@ -277,13 +286,28 @@ class PreparedFunction:
             self._diagnostics.warn_of_floats()
         if loggers := self._diagnostics.loggers:
             call = replace(call, loggers=loggers)
-        call = with_shortcuts(observed(call, subjects, self._diagnostics.filters))
+        drawing: frozenset[str] = frozenset()
+        if key and (self._in_globals or call.setup.initializer or global_generators(call.bound)):
+            drawing = call.changeable.union(module for module, _ in (*self._sent.bound, *call.bound))
+            on_draw = partial(_check_draw, self._streams, self.name, call.setup.allowed, key)
+            call = replace(call, unsent=replace(call.unsent, on_draw=on_draw))
+        orders = self._orders
+        if any(call.code.arguments):
+            orders = set_orders(self._sent.bound | call.bound, call.code)
+        call = with_shortcuts(observed(call, subjects, self._diagnostics.filters, drawing, orders))
         return self._clock.for_call(call) if reads_clock else call
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""
         has_several = self._is_batch and positional[1][1:]
         return repeated_values(positional[1], is_isolated=False) if has_several else None
+
+
+def _check_draw(
+    streams: RandomStreams | None, name: str, allowed: Allowed, key: bytes, number: int, *draw: str
+) -> None:
+    assert streams is not None
+    streams.check_draw(name, allowed, (key, number), *draw)
 
 
 def _briefly(serialise: Callable[..., T], *arguments: object) -> T:

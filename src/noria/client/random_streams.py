@@ -17,14 +17,17 @@ from functools import partial
 from typing import Any, Final
 
 from noria.functions.capture.pickled import Pickled
+from noria.primitives.differences import Allowed
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.voice import Once, warn
+from noria.work.carried.generator_guest import listed
 from noria.work.guest.encoder import SCALARS
 
 COUNTED_MAX: Final = 1 << 17
 """Number of different calls that a counter remembers: about 12 MB."""
 KEY_BYTES: Final = 16
+WARNED_MAX: Final = 256
 SEED_SHARE: Final = 64
 """A seed lowers a program's fuel limit by less than the limit divided by this."""
 DRAWN_BITS: Final = 53
@@ -34,7 +37,7 @@ FORMER_SEED: Final = -80
 PICKLED_GENERATOR: Final = re.compile(rb"numpy\.random\._pickle|\x06random\x94\x8c\x06Random")
 
 
-class RepeatedRandomNumbers(UserWarning):
+class RepeatedRandomNumbers(Error, UserWarning):
     """Several calls start from the same state of a generator, so their samples are not independent."""
 
 
@@ -106,7 +109,9 @@ class RandomStreams:
         self.is_seeded = seed is not None and bool(self._seed)
         self._repeats = Repeats() if self._seed else _FORMER_REPEATS
         self._states = Repeats()
-        self._once = Once()
+        self._once = Once(WARNED_MAX)
+        self._drawers: dict[bytes, object] = {}
+        """The call that has first drawn from each state of a global generator."""
         self.checks_objects = True
         """Whether to look for generators inside returned objects."""
 
@@ -152,11 +157,30 @@ class RandomStreams:
         samples = b"rvs" in code and b"random_state" not in code
         return partial(generator_states, idle=(b"sklearn.",) if samples else (b"sklearn.", b"scipy.stats"))
 
+    def check_draw(self, function: str, allowed: Allowed, call: object, variable: str, state: str) -> None:
+        """Note that a call has drawn from a global generator, and fail it if another drew the same numbers.
+
+        A miner reports the `variable` and the hash of its first `state`. `call` is equal for all attempts.
+        """
+        key = blake3(f"{variable} {state}".encode(errors="replace"))[:KEY_BYTES]
+        if len(self._drawers) < COUNTED_MAX:
+            self._drawers.setdefault(key, call)
+        if self._drawers.get(key, call) != call:
+            allowed.check(
+                RepeatedRandomNumbers,
+                f"a call of {function} drew the same numbers as another call, because each gets a copy of "
+                f"the generator in the global {variable!r:.100}. Create it inside the function, such as with "
+                "default_rng() or random.Random(), or pass each call its own, such as from rng.spawn(n)",
+            )
+
     def check_generators(self, function: str, states: Iterable[bytes]) -> None:
-        """Warn once if a call carries a generator in a state that an earlier call has carried."""
-        if RepeatedRandomNumbers in self._once:
+        """Warn once for each function if a call brings a generator in a state that an earlier call has had.
+
+        This is for arguments and bound objects, which a process pool copies for each call too.
+        """
+        if function in self._once:
             return
-        if any(self._states.number(state) for state in states) and self._once.claim(RepeatedRandomNumbers):
+        if any(self._states.number(state) for state in states) and self._once.claim(function):
             warn(
                 f"several calls of {function} get a copy of the same random generator, so they draw the same "
                 "numbers. Create it inside the function, such as with default_rng() or random.Random(), or "
@@ -193,18 +217,12 @@ def generator_states(
         elif numpy is not None and value is not numpy.mtrand._rand:
             if isinstance(value, numpy.RandomState):
                 _, words, *position = value.get_state(legacy=False).values()
-                state = _listed(words), position
+                state = listed(words), position
             elif isinstance(value, numpy.Generator | numpy.BitGenerator):
-                state = _listed(getattr(value, "bit_generator", value).state)
+                state = listed(getattr(value, "bit_generator", value).state)
         if state is not None:
             states.add(blake3(repr(state).encode()))
     return states
-
-
-def _listed(state: Any) -> object:
-    if isinstance(state, dict):
-        return [_listed(each) for each in state.values()]
-    return state.tolist() if hasattr(state, "tolist") else state
 
 
 def _nested(values: Iterable[object], depth: int) -> Iterator[object]:

@@ -1,4 +1,4 @@
-"""Warn if a call's result may depend on the order of a set of strings among its arguments.
+"""Refuse a call whose result may depend on the order of a set of strings among its arguments.
 
 A forked worker hashes strings as the script does, and so lists such a set in much the same order. A sandbox
 or a jail has another hash seed, and Python offers no way to pass the script's random one on.
@@ -22,9 +22,10 @@ from noria.client.survey import attributes, closure, is_own, slots
 from noria.functions.capture.analysis.edits import SET_MAKERS, ordered_expressions
 from noria.functions.capture.analysis.warnings import callee, name_of
 from noria.functions.capture.source import SourceMissing, function_source
+from noria.functions.capture.state.sent_globals import has_text
 from noria.functions.results.notices import SandboxWarning
+from noria.primitives.differences import Allowed
 from noria.primitives.syntax import parse_quietly
-from noria.primitives.voice import warn
 from noria.work.guest.encoder import SCALARS
 
 CALLS_MAX: Final = 4
@@ -42,16 +43,22 @@ _harmless: Final[set[Hashable]] = set()
 """The calls that ignore the order, each as the code and the types among its function and arguments."""
 
 
-def warn_of_set_order(
-    name: str, fn: Callable[..., Any], calls: Sequence[Sequence[Any]], kwargs: Mapping[str, Any]
+def check_set_order(
+    name: str,
+    fn: Callable[..., Any],
+    calls: Sequence[Sequence[Any]],
+    kwargs: Mapping[str, Any],
+    allowed: Allowed,
 ) -> None:
     """Check the first calls of one unit of the function `name`. `calls` has their positional arguments."""
     for args in calls[:CALLS_MAX]:
         if type(fn) is not FunctionType or kwargs or not SCALARS.issuperset(map(type, args)):
-            _check(name, fn, args, kwargs)
+            _check(name, fn, args, kwargs, allowed)
 
 
-def _check(name: str, fn: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+def _check(
+    name: str, fn: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any], allowed: Allowed
+) -> None:
     values = _with_parts([fn, *args, *kwargs.values()])
     sets = list(filter(_is_set_of_strings, values))
     if not sets:
@@ -64,10 +71,10 @@ def _check(name: str, fn: Callable[..., Any], args: Sequence[Any], kwargs: Mappi
     tasks = [(fn, args, kwargs), *filter(_is_task, values)]
     places = (search.call(task[0], list(task[1]), dict(task[2]), DEPTH_MAX) for task in tasks)
     if place := next(filter(None, places), ""):
-        warn(
+        allowed.check(
+            SandboxWarning,
             f"a set of strings in the arguments of {name} has another order in the call than in this "
             f"process, and the result may depend on it: use sorted(...), or pass a list [used by {place}]",
-            SandboxWarning,
         )
     elif len(_harmless) < CHECKED_MAX:
         _harmless.add(key)
@@ -95,12 +102,7 @@ def _is_task(value: Any) -> bool:
 
 
 def _is_set_of_strings(value: Any) -> bool:
-    return issubclass(type(value), set | frozenset) and len(value) > 1 and any(map(_has_text, _items(value)))
-
-
-def _has_text(member: object) -> bool:
-    """Whether a member's hash depends on the hash seed."""
-    return isinstance(member, str | bytes) or (type(member) is tuple and any(map(_has_text, member)))
+    return issubclass(type(value), set | frozenset) and len(value) > 1 and any(map(has_text, _items(value)))
 
 
 def _items(value: Any) -> list[Any]:

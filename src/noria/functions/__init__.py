@@ -22,9 +22,9 @@ The flow of a call:
 3. `noria.work` runs the unit, here or on a miner.
 4. `results` decodes the output.
 
-`zones.py` converts time zones in both directions, and `package_metadata.py` finds the metadata that installed
-packages read while they run. Native calls send pickles instead (`noria.native`), but share the analysis of
-source code and the decoding of results.
+`zones.py` converts time zones in both directions, `losses.py` refuses values that lose a part, and
+`package_metadata.py` finds the metadata that installed packages read while they run. Native calls send
+pickles instead (`noria.native`), but share the analysis of source code and the decoding of results.
 
 Invariants:
 

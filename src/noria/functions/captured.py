@@ -205,6 +205,11 @@ class CapturedFunction:
         return [*self._graph.kept, *self._graph.seen.met.values()]
 
     @property
+    def bound(self) -> NamedGlobals:
+        """The globals that are sent with the function."""
+        return self._graph.bound
+
+    @property
     def libraries(self) -> frozenset[str]:
         """The packages of the scientific runtime that the function's code uses."""
         return SCIENCE.packages & self._graph.imported

@@ -16,10 +16,9 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from noria.primitives.voice import warn
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.science_forms import note_loss
 from noria.work.science_guest.libraries import expect, package_of
-from noria.work.science_patches.parts import PartNotSent
 
 NAME: Final = re.compile(r"\w[\w+/-]{0,63}")
 ZONE_FOLDER: Final = re.compile(r"zoneinfo(?:\.default)?/")
@@ -114,10 +113,7 @@ def moment_at(offset: Any, /, **fields: Any) -> datetime.datetime:
     if same := _with_offset(moment, offset):
         return same
     fixed = moment.replace(tzinfo=datetime.timezone(offset))
-    warn(
-        "a time arrives with a fixed offset instead of its zone, because this machine has other rules for it",
-        PartNotSent,
-    )
+    note_loss("a time gets a fixed offset instead of its zone, because this machine has other rules for it")
     return fixed
 
 

@@ -52,7 +52,6 @@ from noria.native.files.hub_models import ModelVariables
 from noria.native.functions import NativeCall, NativeFunction, name_of
 from noria.native.future import NativeFuture
 from noria.native.grouping import NETWORK_SECONDS, NativeGrouping
-from noria.native.image.sole_worker import SoleWorker
 from noria.native.image.zone import command_zone
 from noria.native.joining.joiner import Joiner
 from noria.native.joining.members import JoinTerms
@@ -96,8 +95,6 @@ class NativeBackend:
         """Seals the pickles in a resume folder. This machine's jail keeps no results, and so needs none."""
         self._lifetime = lifetime
         self.workers = workers
-        if isinstance(job, LocalJob) and job.workers == 1:
-            native.sole_worker = SoleWorker()
         self.zone: tuple[str, ...] | None = None
         """The time zone of commands, if it is not that of this process. See `command_zone`."""
         self.is_command_line = False

@@ -18,21 +18,24 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.item_search import code_in
 from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
-from noria.client.set_order import warn_of_set_order
+from noria.client.set_order import check_set_order
 from noria.client.survey import CodeWatch
 from noria.client.trust import Trust
 from noria.functions.capture.analysis.libraries import GETTERS
 from noria.functions.capture.large.stored import StoredValue
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.secret_values import SecretSearch
+from noria.functions.capture.state.sent_globals import global_generators, set_orders
 from noria.functions.results.decode import has_raised
 from noria.jail.python_versions import OWN_VERSION
 from noria.native.bootstrap.calls import call_isolated, call_seeded
+from noria.native.bootstrap.misses import DREW
 from noria.native.bootstrap.references import (
     ARGUMENTS,
     FACTS,
     FUNCTION,
     INITIALIZER,
+    ORDERS,
     SETTINGS,
     VALUE_BYTES_MAX,
     Facts,
@@ -43,7 +46,6 @@ from noria.native.image.misses import check_lookups, check_misses
 from noria.native.image.origins import ModuleTransferPolicy, is_global, namespace
 from noria.native.image.shared_memory import SharedCopy
 from noria.native.image.sink import section
-from noria.native.image.sole_worker import SoleWorker, passing_values
 from noria.native.image.stages import LOCATORS
 from noria.native.image.zone import zone_section
 from noria.native.packed_bootstrap import packed_bootstrap
@@ -128,15 +130,13 @@ class NativeFunction:
     trusts
         Whether to unpickle returned objects on arrival.
     streams
-        Warns if calls get copies of one random generator.
+        Checks whether calls draw the same numbers from copies of one generator.
     units_per_process
         The most units that one process of a jail runs; 0 for no limit.
     pool_watch
         Checks the code of a `Pool`'s calls, whose results return as `pickle` would copy them.
     is_replicated
         Whether several miners run each call, and their results must agree.
-    sole_worker
-        The worker that runs all calls, if there is only one.
     returns_prints
         Whether the calls' standard output returns with their results.
     diagnostics
@@ -160,7 +160,6 @@ class NativeFunction:
         units_per_process: int = 0,
         pool_watch: CodeWatch | None = None,
         is_replicated: bool = False,
-        sole_worker: SoleWorker | None = None,
         returns_prints: bool = False,
         diagnostics: Diagnostics = NO_DIAGNOSTICS,
     ) -> None:
@@ -175,7 +174,6 @@ class NativeFunction:
         self._streams = streams
         self._units_per_process = units_per_process
         self._is_replicated = is_replicated
-        self._sole_worker = sole_worker
         self._returns_prints = returns_prints
         self._builder = (
             packages if isinstance(packages, ImageBuilder) else ImageBuilder(ModuleTransferPolicy(packages))
@@ -258,13 +256,21 @@ class NativeFunction:
         self._search.refuse(f"{self.name} with its data", data)
         if "TZ" not in dict(self._builder.setup.env):
             rest += zone_section()
+        variables = {
+            (one.module, one.name): namespace(sys.modules.get(one.module)) for one in image.reach.variables
+        }
+        if orders := set_orders(variables, image.reach.code):
+            rest += section(ORDERS, stable_marshal(orders))
         packer = PicklePacker()
         pickles = chain.from_iterable(map(packer.pieces, (image.kept, image.passing, *long, rest)))
         pieces = packed_bootstrap(), *image.head, *pickles
         numbers = {kind: _numbers(parcel, image) for kind, parcel in parcels.items()}
         generators = set[bytes]()
+        in_globals = []
         if self._streams is not None:
+            in_globals = global_generators(variables)
             generators = generator_states([*image.reach.values, *_bound_values(self._fn)])
+            generators -= generator_states(in_globals, 0)
         decode = partial(
             _decode,
             self._builder,
@@ -280,17 +286,10 @@ class NativeFunction:
         )
         sets = self._sets(image.top, *parcels.values())
         may_vary = self._may_vary(image.top, *parcels.values())
-        return _ImagePayload(image, pieces, tuple(packer.values), numbers, generators, decode, sets, may_vary)
-
-    def _restarted_generators(self, shared: _ImagePayload) -> set[bytes]:
-        """Return the states of the function's generators from which its next call may start."""
-        if self._sole_worker is None or self._units_per_process or self._builder.is_resumed:
-            return shared.generators
-        pool = self._builder.pool
-        if self._sole_worker.continues(shared.image, pool, shared.generators):
-            passing = passing_values(shared.image, is_pool=bool(pool))
-            return generator_states([*passing, *_bound_values(self._fn)])
-        return shared.generators
+        may_draw = bool(self._streams and (in_globals or self._builder.initializer))
+        return _ImagePayload(
+            image, pieces, tuple(packer.values), numbers, generators, may_draw, decode, sets, may_vary
+        )
 
     def _may_vary(self, *picklers: pickle.Pickler) -> bool:
         if not self._builder.is_resumed:
@@ -316,7 +315,7 @@ class NativeFunction:
         if is_dask_task(fn):
             refuse_disk_shuffle(fn, b"".join(one for one in arguments.sink.chunks if type(one) is bytes))
         if not self._shares_hash_seed:
-            warn_of_set_order(self.name, fn, given, named)
+            check_set_order(self.name, fn, given, named, self._builder.setup.allowed)
         is_first = self._shared is None
         shared = self._frozen(arguments)
         if not is_first and not shared.image.holds(arguments):
@@ -326,7 +325,7 @@ class NativeFunction:
         self._check_code(needed)
         if self._streams is not None:
             for call in calls[:2]:
-                states = self._restarted_generators(shared) | generator_states((*call, *named.values()))
+                states = shared.generators | generator_states((*call, *named.values()))
                 self._streams.check_generators(self.name, states)
         for message in (*image.reach.notes.stale, *self._function.notes.stale, *arguments.notes.stale):
             self._builder.notices.warn(message)
@@ -346,6 +345,7 @@ class NativeFunction:
             self._builder.pool,
             self._returns_prints,
             (self._diagnostics.loggers, self._diagnostics.filters),
+            shared.may_draw,
         )
         packer = PicklePacker()
         long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]
@@ -365,6 +365,9 @@ class NativeFunction:
         decode = shared.decode
         if copies := [*image.reach.notes.shared, *self._function.notes.shared, *arguments.notes.shared]:
             decode = partial(_decode_beside_shared_memory, self._builder, self.name, copies, decode)
+        if self._streams and shared.may_draw:
+            check = partial(self._streams.check_draw, self.name, self._builder.setup.allowed, object())
+            decode = partial(_decode_checking_draws, check, decode)
         own_bytes = self._function.sink.size + arguments.sink.size
         outline = None
         if shared.may_vary or self._may_vary(arguments):
@@ -392,6 +395,8 @@ class _ImagePayload:
     values: tuple[StoredValue, ...]
     numbers: dict[int, list[int]]
     generators: set[bytes]
+    may_draw: bool
+    """Whether globals may hold a generator, from which the jail then reports draws."""
     decode: Decode
     sets: tuple[SetOrder, ...]
     may_vary: bool
@@ -450,6 +455,21 @@ def _decode(
     except (ImportError, NameError) as error:
         requirements.explain(error)
         raise
+
+
+def _decode_checking_draws(
+    check: Callable[[str, str], None],
+    decode: Decode,
+    stdout: bytes,
+    report: CallReport = NO_REPORT,
+    /,
+    **options: Any,
+) -> Any:
+    # The calls before one that has raised may run again, and would then seem to repeat their numbers.
+    for kind, variable, state in () if has_raised(stdout) else report.misses:
+        if kind == DREW:
+            check(variable, state)
+    return decode(stdout, report, **options)
 
 
 def _check_initargs(builder: ImageBuilder, report: Callable[[str], None]) -> None:

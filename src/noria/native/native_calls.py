@@ -27,7 +27,6 @@ from noria.native.files.mirror import mirrored_folder
 from noria.native.functions import NativeCall, NativeFunction, name_of
 from noria.native.image.build import ImageBuilder
 from noria.native.image.origins import ModuleTransferPolicy
-from noria.native.image.sole_worker import SoleWorker
 from noria.native.limits import NativeCallOptions
 from noria.native.project.choice import NO_PROJECT, ProjectChoice
 from noria.primitives.errors import InvalidOption
@@ -94,7 +93,6 @@ class NativeCalls:
         self.returns_prints = False
         """Whether the standard output of functions returns with their results."""
         self._pool_watch: CodeWatch | None = None
-        self.sole_worker: SoleWorker | None = None
         self._pool_numbers = itertools.count(1)
 
     def take(self, max_tasks_per_child: int | None, join: bool, logs: Logs) -> None:
@@ -142,8 +140,6 @@ class NativeCalls:
         other = copy(self)
         setup = self.setup.with_variables(env, secrets)
         other.options = options
-        # Other options may need another jail.
-        other.sole_worker = None
         other.limits = msgspec.structs.replace(
             options.with_variables(setup.env), folder=self.limits.folder, project=self.limits.project
         )
@@ -223,7 +219,6 @@ class NativeCalls:
             units_per_process=self.units_per_process,
             pool_watch=self._pool_watch,
             is_replicated=self.options.replicas not in (None, 1),
-            sole_worker=self.sole_worker,
             returns_prints=self.returns_prints,
             diagnostics=Diagnostics.of_script(),
         )

@@ -22,7 +22,8 @@ PACKAGES: Final = {
     ),
     "noria.work": "foreign_errors frequency_names restore_guest science_forms watch_guest",
     "noria.work.carried": (
-        "diagnostics_guest folder_link globals_guest lookup_guest object_guest print_guest results_guest"
+        "diagnostics_guest folder_link generator_guest globals_guest lookup_guest object_guest print_guest "
+        "results_guest set_guest"
     ),
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (

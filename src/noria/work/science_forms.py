@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import mmap
-import warnings
+from contextvars import ContextVar
 from typing import Any, Final
 
 from noria.work import frequency_names
@@ -20,6 +20,18 @@ codec.COSTS.update(dict.fromkeys(("with parts", "offset"), parts.cost_of))
 
 OWNERS_MAX: Final = 64
 """The longest chain of bases to follow. That of an array which Cython has allocated never ends."""
+
+
+losses: Final[ContextVar[list[str]]] = ContextVar("losses")
+"""The parts that the value which is being encoded or decoded has lost. Its caller judges them."""
+
+
+def note_loss(text: str) -> None:
+    """Add a lost part to `losses`."""
+    losses.get([]).append(text)
+
+
+vars(parts)["_warn"] = lambda loss: note_loss(parts.LOSSES[loss])
 
 
 class Copied:
@@ -43,7 +55,7 @@ def form_of(value: Any) -> Form | None:
     form: Form | None = parts.complete(value, codec.form_of)
     if form is not None and form[0] == "with parts":
         for loss in form[2].pop("lost", ()):
-            warnings.warn(parts.LOSSES[loss], parts.PartNotSent, stacklevel=1)
+            note_loss(parts.LOSSES[loss])
     return form and frequency_names.with_present_name(form)
 
 

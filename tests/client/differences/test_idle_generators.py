@@ -36,7 +36,6 @@ class Calculator:
         name, _, number = formula.rstrip(")").partition("(")
         return self.table[name](int(number))
 """
-SHARED = random.Random(5)
 
 
 @pytest.fixture(scope="module")
@@ -53,12 +52,6 @@ def test_a_librarys_generator_that_no_call_reaches_is_not_reported(library):
         assert list(executor.map(minimiser.cost, [-1, -2])) == [1, 2]
         with pytest.warns(RepeatedRandomNumbers):
             list(executor.map(minimiser.noisy_cost, [0, 0]))
-
-
-def test_a_generator_that_the_users_code_shares_with_a_library_is_reported(library):
-    minimiser = library.Minimiser(lambda _: SHARED.random(), SHARED)
-    with LocalExecutor(1) as executor, pytest.warns(RepeatedRandomNumbers):
-        list(executor.map(minimiser.cost, [0, 0]))
 
 
 def test_hash_in_a_table_of_built_in_functions_is_reported_only_if_a_formula_calls_it(library):

@@ -1,4 +1,4 @@
-"""A set of strings among the arguments causes a warning where its order can reach the result."""
+"""A set of strings among the arguments is refused where its order can reach the result."""
 
 import math
 import random
@@ -10,7 +10,8 @@ from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor, NativeExecutor, SandboxWarning
-from noria.client.set_order import warn_of_set_order
+from noria.client.set_order import check_set_order
+from noria.primitives.differences import Allowed
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
 
@@ -100,31 +101,30 @@ INDEPENDENT = {
 
 @pytest.mark.parametrize(("function", "argument"), DEPENDENT.values(), ids=DEPENDENT)
 def test_code_that_depends_on_the_order_is_named(function, argument):
-    with pytest.warns(SandboxWarning, match="set of strings in the arguments of task .* sorted"):
-        warn_of_set_order("task", function, [(argument,)], {})
+    with pytest.raises(SandboxWarning, match=r"set of strings in the arguments of task .* sorted"):
+        check_set_order("task", function, [(argument,)], {}, Allowed())
 
 
 @pytest.mark.parametrize(("function", "argument"), INDEPENDENT.values(), ids=INDEPENDENT)
-def test_other_code_causes_no_warning(function, argument, recwarn):
-    warn_of_set_order("task", function, [(argument,)], {})
-    assert not recwarn.list
+def test_other_code_passes(function, argument):
+    assert check_set_order("task", function, [(argument,)], {}, Allowed()) is None
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_native", [False, True])
-def test_executors_warn_and_all_their_workers_have_one_order(is_native):
+def test_executors_refuse_such_a_call_unless_it_is_allowed(is_native):
     if is_native:
         require_jail()
     make = (
         partial(NativeExecutor.local, 1) if is_native else partial(LocalExecutor, 1, runtime=python_runtime())
     )
     line = listed.__code__.co_firstlineno + 1
-    warned = partial(pytest.warns, SandboxWarning, match=f"used by listed, line {line}")
+    refused = partial(pytest.raises, SandboxWarning, match=f"used by listed, line {line}")
     with make() as executor:
         assert executor.submit(sorted_first, WORDS).result() == sorted_first(WORDS)
-        with warned():
-            order = executor.submit(listed, words=WORDS).result()
-        with warned(), parallel_config(backend="noria", executor=executor):
-            assert Parallel()([delayed(listed)(WORDS)]) == [order]
-    with make() as other, warned():
-        assert list(other.map(listed, [WORDS])) == [order]
+        with refused():
+            executor.submit(listed, words=WORDS).result()
+        with refused(), parallel_config(backend="noria", executor=executor):
+            Parallel()([delayed(listed)(WORDS)])
+    with make(allow=[SandboxWarning]) as other:
+        assert list(map(sorted, other.map(listed, [WORDS]))) == [sorted_first(WORDS)]

@@ -154,8 +154,8 @@ def test_a_comparison_finds_state_that_only_the_calls_of_one_chunk_share() -> No
     cache: dict[object, int] = {}
 
     def cached(number: int) -> int:
-        # These keys are equal only where `hash` has 32 bits.
-        return cache.setdefault(hash(number), number)
+        # These keys are equal only where hashes have 32 bits.
+        return cache.setdefault(number.__hash__(), number)
 
     with LocalExecutor(1, runtime=python_runtime(), progress=False) as executor:
         found = executor.estimate(cached, [1, 2**31], compare=True)

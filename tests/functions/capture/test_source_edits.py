@@ -1,6 +1,8 @@
-"""`sys.maxsize` is native, and a set's order, an error's number or a size that differs causes a warning."""
+"""`sys.maxsize`, hashes and type codes are native. An error's number or a size that differs fails a call."""
 
+import array
 import ast
+import builtins
 import errno
 import hashlib
 import inspect
@@ -8,16 +10,22 @@ import itertools
 import json
 import os
 import random
+import struct
+import subprocess
 import sys
 import traceback
 import warnings
 from collections import defaultdict
 from dataclasses import dataclass
+from decimal import Decimal
+from fractions import Fraction
 from pathlib import Path
+from struct import calcsize
 
 import numpy as np
 import pytest
 
+from noria import LocalExecutor
 from noria.functions.capture.analysis.edits import SHARED, edited
 from noria.functions.capture.scripts import read_script
 from noria.functions.captured import SCIENCE, capture
@@ -39,6 +47,12 @@ PAIRS = {(number, 1) for number in range(9)}
 def outcome():
     program = load(python_runtime())
     return lambda archive: decode_result(program.run(archive, FUEL_LIMIT).output)
+
+
+@pytest.fixture(scope="module")
+def executor():
+    with LocalExecutor(1, runtime=python_runtime()) as executor:
+        yield executor
 
 
 def collected(values):
@@ -244,6 +258,53 @@ def test_maxsize_is_native_in_f_strings(outcome):
     assert edited(text := inspect.getsource(described)).count("\n") == text.count("\n")
 
 
+@dataclass(frozen=True)
+class Cell:
+    row: int
+    rate: float
+
+
+class Wrapped:
+    def __hash__(self):
+        return hash(0.5)
+
+    def __eq__(self, other):
+        return other == 0.5
+
+
+def hashes():
+    numbers = [-1, 2**40, -(2**70), 0.1, -2.5, float("inf"), True, 1.5 - 2j, Fraction(1, 3), Decimal("0.7")]
+    others = [(), (1, (0.5, -1)), frozenset(FLOATS), Cell(3, 0.1)]
+    return [*map(hash, numbers + others)], max(FLOATS, key=builtins.hash), Wrapped() in {0.5}
+
+
+def test_hashes_are_native_or_fail(outcome):
+    assert outcome(capture(hashes).call().archive) == hashes()
+    with pytest.raises(SandboxWarning, match=r"hash\(\) has 32 bits"):
+        outcome(capture(lambda: hash(range(3))).call().archive)
+
+
+def test_a_text_has_the_hash_that_it_has_in_a_jail(outcome):
+    texts = ["", "é", "word", "слово", "\N{GRINNING FACE}", b"bytes", ("a", 1)]
+    command = [sys.executable, "-Sc", f"print([*map(hash, {texts!a})])"]
+    printed = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "0"})
+    assert outcome(capture(lambda: [*map(hash, texts)]).call().archive) == json.loads(printed)
+
+
+RECORD = struct.Struct("bl")
+
+
+def packed(data, codes):
+    view = memoryview(data).cast("l").tolist(), array.array("L", [2**40]).tobytes()
+    sizes = struct.calcsize("P"), calcsize(codes), struct.Struct(b"@2dN").size, struct.calcsize("<l")
+    return struct.unpack(f"{len(data) // 8}l", data), RECORD.pack(1, 2), RECORD.unpack(data), view, sizes
+
+
+def test_type_codes_have_their_native_sizes(outcome):
+    arguments = struct.pack("2l", 1, 2), "bnh"
+    assert outcome(capture(packed).call(arguments).archive) == packed(*arguments)
+
+
 def caught(read, action=lambda: os.stat("/no/such")):  # noqa: PTH116
     try:
         action()
@@ -257,6 +318,7 @@ def caught(read, action=lambda: os.stat("/no/such")):  # noqa: PTH116
     [
         lambda error: error.args[0],
         lambda error: error.args,
+        lambda error: (error.errno, error.errno == 2, error.errno == errno.ENOENT),
         lambda error: f"{error.args[0] == 2}",
         lambda error: "Errno 2" in str(error),
         lambda error: len(repr(error)),
@@ -265,9 +327,10 @@ def caught(read, action=lambda: os.stat("/no/such")):  # noqa: PTH116
         lambda error: "{why}".format(why=error),  # noqa: UP032
     ],
 )
-def test_an_error_number_in_args_or_text_causes_a_warning(outcome, read):
-    with pytest.warns(SandboxWarning, match=r"errno has other numbers.*test_source_edits\.py, line \d+"):
-        assert outcome(capture(caught).call((read,)).archive) != caught(read)
+def test_an_error_number_in_args_or_text_is_native_or_fails(outcome, executor, read):
+    assert executor.submit(caught, read).result() == caught(read)
+    with pytest.raises(SandboxWarning, match=r"errno has other numbers.*test_source_edits\.py, line \d+"):
+        outcome(capture(caught).call((read,)).archive)
 
 
 def reported(action):
@@ -285,10 +348,9 @@ def logged(action):
         return type(error).__name__, f"{error.strerror} {action.__name__}"
 
 
-def test_only_the_text_of_a_system_error_in_a_result_causes_a_warning(outcome):
-    with pytest.warns(SandboxWarning, match=r"errno has other numbers.*test_source_edits\.py") as heard:
-        assert outcome(capture(reported).call((os.stat,)).archive) != reported(os.stat)
-    assert len(heard) == 1
+def test_only_the_text_of_a_system_error_in_a_result_is_checked(outcome):
+    with pytest.raises(SandboxWarning, match=r"errno has other numbers.*test_source_edits\.py"):
+        outcome(capture(reported).call((os.stat,)).archive)
     assert outcome(capture(reported).call((int,)).archive) == reported(int)
     assert outcome(archive := capture(logged).call((os.stat,)).archive) == logged(os.stat)
     assert b"_noria_errno" not in archive
@@ -355,9 +417,9 @@ def size_of(array):
         lambda values: (ranked(values.astype(np.int32)).order * 2).byteswap().tolist(),
     ],
 )
-def test_the_size_of_positions_from_another_function_causes_a_warning(science, function):
-    with pytest.warns(SandboxWarning, match=r"their size and bytes.*test_source_edits\.py, line \d+"):
-        assert run(load(science), function, np.array(FLOATS)) != function(np.array(FLOATS))
+def test_the_size_of_positions_from_another_function_fails_the_call(science, function):
+    with pytest.raises(SandboxWarning, match=r"their size and bytes.*test_source_edits\.py, line \d+"):
+        run(load(science), function, np.array(FLOATS))
 
 
 @pytest.mark.parametrize(

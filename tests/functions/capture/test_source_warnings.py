@@ -1,7 +1,6 @@
 """Code whose result may differ in the sandbox causes a warning, and other code does not."""
 
 import array
-import builtins
 import hashlib
 import struct
 from functools import partial
@@ -14,10 +13,6 @@ from noria.functions.captured import capture
 from noria.functions.results.notices import SandboxWarning
 
 ALIAS, FORMULA = hash, "hash(key) % 10"
-
-
-def bucket(key):
-    return hash(key) % 10
 
 
 class Point:
@@ -33,19 +28,15 @@ def harmless(digests):
     "function",
     [
         hash,
-        bucket,
         partial(map, hash),
-        lambda key: bucket(key),
-        lambda keys: max(keys, key=hash),
         lambda key: ALIAS(key),
-        lambda key: builtins.hash(key),
         lambda key: key.__hash__(),
         lambda key: eval("hash(key) % 10"),
         lambda key: eval(f"hash({key})"),
         lambda key: eval(FORMULA),
     ],
 )
-def test_a_function_that_uses_hash_causes_a_warning(function):
+def test_a_function_that_gets_hash_indirectly_causes_a_warning(function):
     with pytest.warns(SandboxWarning, match=r"hash\(\) has 32 bits"):
         capture(function)
 
@@ -53,12 +44,6 @@ def test_a_function_that_uses_hash_causes_a_warning(function):
 def test_hash_methods_and_variables_are_quiet(recwarn):
     capture(harmless)
     assert list(recwarn) == []
-
-
-def test_a_script_that_uses_hash_causes_a_warning(tmp_path):
-    (script := tmp_path / "buckets.py").write_text("def main(key):\n    return hash(key) % 10\n")
-    with pytest.warns(SandboxWarning, match=r"used by buckets\.py"):
-        read_script(script)
 
 
 @pytest.mark.parametrize("function", [eval, lambda text: eval(text)])
@@ -80,22 +65,6 @@ def test_other_texts_are_quiet(recwarn):
     capture(lambda text: eval(text)).call(("time,hash,row_hash(1)",))
     capture(lambda text: open(text + "hash(1)")).call(("hash(0.5)",))  # noqa: SIM115, PTH123
     assert list(recwarn) == []
-
-
-@pytest.mark.parametrize(
-    "function",
-    [
-        lambda: struct.pack("L", 1),
-        lambda: struct.calcsize("P"),
-        lambda data, n: struct.unpack(f"{n}l", data),
-        lambda: struct.Struct("@2dN"),
-        lambda: array.array("L", [1]).tobytes(),
-        lambda data: memoryview(data).cast("l"),
-    ],
-)
-def test_a_type_code_of_the_platform_causes_a_warning(function):
-    with pytest.warns(SandboxWarning, match="type codes"):
-        capture(function)
 
 
 def digest_of_order(values):

@@ -18,7 +18,7 @@ import pytest
 from dateutil import parser
 
 from noria import LocalExecutor
-from noria.functions.capture.analysis.error_numbers import exposes_errno
+from noria.functions.capture.analysis.error_numbers import exposed_numbers
 from noria.functions.capture.origins import CannotTravel, blame
 from noria.functions.capture.scripts import read_script
 from noria.functions.captured import capture
@@ -55,9 +55,10 @@ def named_numbers(names):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:errno has other numbers")
-def test_numbers_that_the_user_wrote_stay(run):
-    assert [*map(seen, run(written_numbers))][2:] == [*map(seen, written_numbers())][2:]
+def test_numbers_that_the_user_wrote_stay():
+    with LocalExecutor(1, runtime=python_runtime(), allow=[SandboxWarning]) as executor:
+        errors = executor.submit(written_numbers).result()
+    assert [*map(seen, errors)][2:] == [*map(seen, written_numbers())][2:]
 
 
 def test_numbers_from_errno_become_local_ones(run):
@@ -191,16 +192,15 @@ def test_only_a_type_that_takes_attributes_gets_them():
         ("raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), 'a')", False),
         ("match error.errno:\n case errno.ENOENT | errno.EPERM: pass\n case _: pass", False),
         ("class Away(OSError): pass\nraise Away(errno.ENOENT, 'a')", False),
-        ("class Away(Exception): pass\nraise Away(errno.ENOENT, 'a')", True),
         ("return error.args[0] == errno.ENOENT, errno.errorcode[error.args[0]]", False),
         ("self.errno = 3\nreturn self.errno", False),
     ],
 )
 def test_uses_of_error_numbers_are_told_apart(code, is_exposed):
-    assert exposes_errno(ast.parse(code)) is is_exposed
+    assert bool(exposed_numbers(list(ast.walk(ast.parse(code))))) is is_exposed
 
 
-def test_an_error_number_as_a_plain_value_warns_and_the_remedy_works(run, tmp_path):
+def test_an_error_number_as_a_plain_value_is_native_or_fails(run):
     def number():
         try:
             pathlib.Path("/no/such").stat()
@@ -213,14 +213,10 @@ def test_an_error_number_as_a_plain_value_warns_and_the_remedy_works(run, tmp_pa
         except OSError as error:
             return errno.errorcode[error.errno]
 
-    with pytest.warns(SandboxWarning, match=r"errno has other numbers.*used by .*number"):
-        run(number)
-    with pytest.warns(SandboxWarning, match="errno has other numbers"):
+    assert run(number) == number()
+    with pytest.raises(SandboxWarning, match="errno has other numbers"):
         run(lambda: errno.ENOENT)
     assert run(name) == name() == "ENOENT"
-    (tmp_path / "script.py").write_text("import errno\ndef main():\n    return errno.ENOENT\n")
-    with pytest.warns(SandboxWarning, match=r"errno.*script\.py"):
-        read_script(tmp_path / "script.py")
 
 
 @pytest.mark.long

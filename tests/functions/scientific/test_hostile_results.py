@@ -15,6 +15,7 @@ from noria.functions.captured import capture
 from noria.functions.results.decode import decode_result
 from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC
+from noria.work.science_forms import PartNotSent
 from tests.cases import CASES
 from tests.functions.scientific import samples
 from tests.functions.scientific.result_forms import HUGE, Form, Writer, item, result
@@ -130,14 +131,13 @@ def test_a_missing_package_is_named(monkeypatch):
 def count_accepted(encodings):
     accepted = 0
     for data in encodings:
-        with suppress(MalformedResult):
+        with suppress(MalformedResult, PartNotSent):
             result(data)
             accepted += 1
     return accepted
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.work.science_patches.parts.PartNotSent")
 def test_changed_bytes_give_a_value_or_a_named_error():
     chance, valid = random.Random(1), [*map(item, VALUES)]
     changed = []

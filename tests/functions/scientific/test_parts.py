@@ -119,8 +119,8 @@ def animation():
     return Image.open(file)
 
 
-def test_the_loss_of_frames_is_announced(guest):
-    with pytest.warns(PartNotSent, match="current frame"):
+def test_the_loss_of_frames_fails_the_call(guest):
+    with pytest.raises(PartNotSent, match="current frame"):
         capture(echo).call((animation(),))
     with pytest.raises(PartNotSent, match="current frame"):
         guest.call(animation)

@@ -6,12 +6,11 @@ import builtins
 from types import BuiltinMethodType, FunctionType
 from typing import Final
 
-from noria.functions.capture.analysis.edits import has_other_order, ordered_names, orders_data
+from noria.functions.capture.analysis.edits import has_other_order, orders_data
 from noria.functions.capture.analysis.warnings import EVALUATORS, Risk, has_hash
 from noria.functions.capture.dependencies import is_users
 from noria.functions.capture.graph import FunctionCapture
 from noria.functions.capture.source import FunctionSource, function_source
-from noria.functions.capture.state.survey import SentFunction
 from noria.work.guest import container
 
 BUILT_IN: Final = {id(one): one for one in vars(builtins).values() if type(one) is BuiltinMethodType}
@@ -29,9 +28,6 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
             if isinstance(value, FunctionType) and is_users(str(value.__globals__.get("__name__")), walk)
         ]
 
-    for source in walk.sources[len(function.sources) if walk is not function else 0 :]:
-        if source.is_users and walk.seen.sets and _orders_texts(source):
-            Risk.TEXT_ORDER.warn(source.label)
     # An interpreter of formulas has `hash` in its table of built-in functions. Only a formula would call it.
     is_interpreter = len(BUILT_IN.keys() & walk.numbers.keys()) >= TABLE_MIN
     if (
@@ -50,14 +46,3 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         Risk.HASH.warn(name)
     if any(map(has_other_order, walk.seen.sets)) and any(orders_data(source.text) for source in sources()):
         Risk.SET_ORDER.warn(name)
-
-
-def _orders_texts(source: SentFunction) -> bool:
-    """Whether a function turns a global set of strings into a sequence, whose order varies by process."""
-    values = ((name, source.names.get(name)) for name in source.uses.names)
-    sets = {
-        name
-        for name, one in values
-        if (type(one) is set or type(one) is frozenset) and len(one) > 1 and type(next(iter(one))) is str
-    }
-    return bool(sets and sets & ordered_names(source.text))

@@ -11,9 +11,7 @@ from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.functions.capture import source
-from noria.functions.capture.analysis.error_numbers import exposes_errno
 from noria.functions.capture.analysis.uses import BodyImport
-from noria.functions.capture.analysis.warnings import Risk
 from noria.functions.capture.origins import (
     CannotTravel,
     Origin,
@@ -30,7 +28,6 @@ from noria.functions.capture.state.own_packages import mounted
 from noria.functions.capture.state.survey import SentFunction, attempt
 from noria.functions.capture.state.worker_process import bind_multiprocessing
 from noria.primitives.global_generators import import_for_call
-from noria.primitives.syntax import parse_quietly
 from noria.work.guest import container
 from noria.work.guest.encoder import WRITERS, is_data
 from noria.work.guest.preload import PRELOADED
@@ -96,10 +93,7 @@ def bind_dependencies(
     # Noria's helpers have several namespaces, and all but the first get a number after their name.
     is_helper = names.get("__name__") == "noria_calls"
     for risk in extract.uses.risks if is_own and not is_helper else ():
-        if risk is Risk.ERROR_NUMBER and not exposes_errno(parse_quietly(extract.text), names):
-            continue
-        if risk is not Risk.HASH or "hash" not in names:
-            risk.warn(needed_by)
+        risk.warn(needed_by)
     called = [
         name
         for name in extract.uses.formula_calls

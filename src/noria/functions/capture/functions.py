@@ -27,6 +27,7 @@ from noria.functions.capture.origins import (
 )
 from noria.functions.capture.recipes import Recipe, StepRef
 from noria.functions.capture.source import FunctionSource, SourceMissing
+from noria.work.carried import checks_guest
 from noria.work.guest import container
 
 if TYPE_CHECKING:
@@ -116,7 +117,9 @@ def _add_source(
     file, line = recipes.SENT_FROM.get(code) or (graph.file_name(home, code.co_filename), extract.line)
     if is_users(home, graph) and renames_source(extract.uses.names, function.__globals__):
         graph.traits |= {edits.PASSES_POSITIONS}
-    text = _edit(graph, extract.text) if is_users(home, graph) else extract.text
+    # A second namespace of Noria's helpers passes for the user's, and a check must not get checks itself.
+    is_edited = is_users(home, graph) and code.co_filename != checks_guest.__file__
+    text = _edit(graph, extract.text) if is_edited else extract.text
     inner = (extract.code_name, file, line, text, code.co_freevars, tuple(cells))
     number = graph.add((container.FUNCTION, home_number, function.__name__, qualified, *inner), function)
 

@@ -76,6 +76,7 @@ from noria.functions.capture.state.sending import send_state
 from noria.functions.capture.state.survey import NO_OPTIONS, CaptureOptions, SentFunction
 from noria.functions.capture.state.worker_process import is_current_process, visit_current_process
 from noria.functions.capture.versions import VersionPair
+from noria.functions.losses import checking_losses
 from noria.functions.preludes.results_text import results_text
 from noria.work.carried import extend_guest, tuple_guest
 from noria.work.guest import container
@@ -386,7 +387,8 @@ class FunctionCapture:
                 writer: ScienceWriter = ArrayFileWriter(self, *common, self.guest, Buffers(sys.maxsize))
             else:
                 writer = ScienceWriter(*common, self.guest, self.buffers)
-            data = writer.encode(value, path)
+            with checking_losses(self.options.setup.allowed):
+                data = writer.encode(value, path)
             self.needs_extended_results |= writer.has_times
             return data
         if self.options.uses_files:

@@ -40,6 +40,8 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 INSTANCE_OF: Final = copyreg.__newobj__  # type: ignore[attr-defined]
 """``INSTANCE_OF(kind, *arguments)`` creates an instance without running ``__init__``."""
+WIDE_CODES: Final = str.maketrans("lLnNP", "qQqQQ")
+"""The type codes of C's `long` and of pointers, each with the code for their native 64 bits."""
 OPEN_TYPES: Final = (collections.Counter, collections.OrderedDict, random.Random)
 """The types whose instances can have added attributes, which the codec does not write."""
 
@@ -99,6 +101,13 @@ def _cached(value: Any) -> Recipe:
     decorator = Recipe(functools.lru_cache, (), value.cache_parameters())
     attributes = added_attributes(value, functools.cache(value.__wrapped__))
     return Recipe(decorator, (value.__wrapped__,), attributes=attributes)
+
+
+def _struct(value: struct.Struct) -> Recipe:
+    # C's `long` and pointers have 32 bits in the sandbox.
+    codes = value.format
+    is_native = codes[:1] not in "<>=!"
+    return Recipe(struct.Struct, (codes.translate(WIDE_CODES) if is_native else codes,))
 
 
 def _mapping_proxy(value: Any) -> Recipe:
@@ -209,7 +218,7 @@ _RECIPES: dict[type, Callable[[Any], Recipe | None]] = {
     classmethod: lambda value: Recipe(classmethod, (value.__func__,)),
     property: _property,
     re.Pattern: lambda value: Recipe(re.compile, (value.pattern, value.flags)),
-    struct.Struct: lambda value: Recipe(struct.Struct, (value.format,)),
+    struct.Struct: _struct,
     operator.itemgetter: _getter,
     operator.attrgetter: _getter,
     operator.methodcaller: _getter,

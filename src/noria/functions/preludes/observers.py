@@ -1,7 +1,7 @@
-"""Add the steps that observe a call: they report changed globals, log records, and what `gaps` finds.
+"""Add the steps that observe a call: they report changed globals, draws, log records, and what `gaps` finds.
 
 They follow the steps of a call's arguments and of its random stream, so they change neither its numbers nor
-its identity in a resume folder.
+its identity in a resume folder. The order of a set of strings varies by process, so it travels here too.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from noria.functions.capture import archive
+from noria.functions.capture.analysis.edits import ERRNO
+from noria.functions.capture.state.sent_globals import SentOrder
 from noria.functions.captured import STANDARD, Call
 from noria.functions.preludes import gaps
 from noria.functions.preludes.bytecode import call_steps, executing, module_steps
@@ -18,6 +20,8 @@ from noria.work.guest.container import MAX_ARCHIVE_BYTES, Step
 from noria.work.science_guest import layout
 
 DIAGNOSTICS: Final = "noria_diagnostics"
+FLOAT_CHECKS: Final = ("errstate", "seterr", "simplefilter", "filterwarnings", "catch_warnings")
+"""The words that bring `float_guest`. Without it, any check of floats fails its call."""
 
 
 class _Observation(NamedTuple):
@@ -28,14 +32,37 @@ class _Observation(NamedTuple):
     subjects: frozenset[str]
     diagnostics: tuple[tuple[object, ...], tuple[object, ...]]
     """The loggers and the warning filters for `diagnostics_guest`."""
+    drawing: frozenset[str]
+    """The modules whose random generators it observes."""
+    orders: tuple[SentOrder, ...]
+    reads_errors: bool
+    checks_floats: bool
 
 
-def observed(call: Call, subjects: frozenset[str], filters: tuple[object, ...] = ()) -> Call:
+def observed(
+    call: Call,
+    subjects: frozenset[str],
+    filters: tuple[object, ...],
+    drawing: frozenset[str],
+    orders: tuple[SentOrder, ...],
+) -> Call:
     """Return a call or a group that observes its changeable modules and `subjects`, if it has room."""
-    if not (call.changeable or subjects or call.loggers or filters):
+    words = _words_in_head(call.pieces[0]) | _words_in(call.pieces[-1] if any(call.code.arguments) else b"")
+    reads_errors = ERRNO in words
+    checks_floats = call.runtime != STANDARD.runtime and not words.isdisjoint(FLOAT_CHECKS)
+    if not any(
+        (call.changeable, subjects, call.loggers, filters, drawing, orders, reads_errors, checks_floats)
+    ):
         return call
     observation = _Observation(
-        call.changeable, call.setup.initializer is not None, subjects, (call.loggers, filters)
+        call.changeable,
+        call.setup.initializer is not None,
+        subjects,
+        (call.loggers, filters),
+        drawing,
+        orders,
+        reads_errors,
+        checks_floats,
     )
 
     def extended(arguments: bytes, *, installs: bool) -> bytes:
@@ -53,14 +80,34 @@ def observed(call: Call, subjects: frozenset[str], filters: tuple[object, ...] =
     return replace(call, pieces=pieces) if sum(map(len, pieces)) <= MAX_ARCHIVE_BYTES else call
 
 
+def _words_in(code: bytes) -> frozenset[str]:
+    return frozenset(word for word in (ERRNO, *FLOAT_CHECKS) if word.encode() in code)
+
+
+_words_in_head: Final = lru_cache(maxsize=4)(_words_in)
+
+
 @lru_cache(maxsize=64)
 def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[Step, ...]:
     """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
-    modules, has_initializer, subjects, diagnostics = observation
+    modules, has_initializer, subjects, diagnostics, drawing, orders, reads_errors, checks_floats = (
+        observation
+    )
     steps: tuple[Step, ...] = ()
     if any(diagnostics) and installs:
         steps += module_steps(first, DIAGNOSTICS, executing(DIAGNOSTICS, "diagnostics_guest"))
         steps += call_steps(first + len(steps), DIAGNOSTICS, "install", *diagnostics)
+    # The sets come first, or the observer of globals would take their replacement for a change.
+    for is_needed, guest, name, arguments in (
+        (orders, "set_guest", "keep_orders", [orders]),
+        (drawing, "generator_guest", "watch", [sorted(drawing), has_initializer]),
+        (reads_errors, "errno_guest", "translate", []),
+        (checks_floats, "float_guest", "watch", []),
+    ):
+        if is_needed:
+            home = f"noria_{guest}"
+            steps += module_steps(first + len(steps), home, executing(home, guest)) if installs else ()
+            steps += call_steps(first + len(steps), home, name, *arguments)
     if modules and installs:
         steps += installation(first + len(steps))
     if modules:

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from noria.functions.results.tables import large_frame, own_table
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
-from noria.work import science_forms
 from noria.work.guest import extensions
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES, MAX_CONTAINERS, MAX_VALUES
@@ -108,13 +107,7 @@ class _ResultDecoder(ScienceDecoder):
     def checked(self, what: str, function: Callable[..., Any], *parts: Any) -> Any:
         if self.budget.appended_bytes > MAX_BYTES and function is MAKERS["frame"]:
             function = large_frame
-        try:
-            return super().checked(what, function, *parts)
-        except MalformedValue as error:
-            if isinstance(error.__context__, science_forms.PartNotSent):
-                # The user has turned warnings into errors.
-                raise error.__context__ from None
-            raise
+        return super().checked(what, function, *parts)
 
     def reference(self) -> object:
         self.save()

@@ -10,6 +10,7 @@ import re
 import sys
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import count
 from typing import Final
 
 from noria.functions.capture.origins import (
@@ -30,6 +31,7 @@ from noria.primitives.voice import Once
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
 
 CHANGED: Final = f"{MISSED}changed:"
+DREW: Final = f"{MISSED}drew:"
 NOTICES_MAX: Final = 256
 WORDS_MAX: Final = 16
 """The most misses in one notice."""
@@ -88,6 +90,8 @@ class UnsentState:
     """The packages that were sent in parts, although the scientific runtime has them whole."""
     on_change: Callable[[str], None] | None = None
     """Gets the name of a global that the call has changed."""
+    on_draw: Callable[[int, str, str], None] | None = None
+    """Gets each draw from a global generator: its number in the unit, the variable and its first state."""
     versions: frozenset[VersionPair] = frozenset()
     """The call's libraries that have another version in the sandbox."""
     whole_packages: Collection[str] = ()
@@ -96,10 +100,14 @@ class UnsentState:
     def listener(self, allowed: Allowed) -> Callable[[str], None]:
         """Return a function that fails a unit for the misses in its notices, if the script has them."""
         heard = Once(NOTICES_MAX)
+        draws = count()
 
         def hear(notice: str) -> None:
             if notice.startswith(CHANGED) and self.on_change is not None:
                 self.on_change(notice.removeprefix(CHANGED))
+            elif notice.startswith(DREW) and self.on_draw is not None:
+                state, _, variable = notice.removeprefix(DREW).partition(" ")
+                self.on_draw(next(draws), variable, state)
             elif heard.claim(notice):
                 for text in self._texts(notice):
                     allowed.check(SandboxWarning, text)

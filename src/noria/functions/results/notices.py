@@ -14,6 +14,10 @@ from noria.work.guest.decoder import MalformedValue
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
 
 MISSED: Final = "missed: "
+UNSPECIFIED: Final = "a set of floats"
+"""Begins the notice of a set's order. Python promises none for a set that a call makes, so any is right."""
+LISTS_MAX: Final = 4
+"""Each watcher writes its own list of notices, and the patches and checks share one."""
 
 
 class SandboxWarning(CastsDoubt, Error, RuntimeWarning):
@@ -21,18 +25,21 @@ class SandboxWarning(CastsDoubt, Error, RuntimeWarning):
 
 
 def without_notices(data: bytes, allowed: Allowed, on_miss: Callable[[str], None] | None = None) -> bytes:
-    """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`.
+    """Judge each notice before an untrusted encoded value, and return that value. See `split_notices`.
 
-    The watchers of `state_guest` and `globals_guest` each write a list, whose notices go to `on_miss`.
+    The watchers of `state_guest`, `globals_guest` and `generator_guest` write the notices for `on_miss`.
     """
-    first, data = split_notices(data)
-    second, data = split_notices(data)
-    third, data = split_notices(data)
-    for notice in (*first, *second, *third):
+    notices: list[str] = []
+    for _ in range(LISTS_MAX):
+        found, data = split_notices(data)
+        notices += found
+    for notice in filter(None, notices):
         if notice.startswith(GAP):
             _judge_gap(notice, allowed)
-        elif not notice.startswith(MISSED):
+        elif notice.startswith(UNSPECIFIED):
             warn(notice, SandboxWarning)
+        elif not notice.startswith(MISSED):
+            allowed.check(SandboxWarning, notice)
         elif on_miss is not None:
             on_miss(notice)
     return data

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from noria.functions import zones
 from noria.functions.capture.recipes import OPEN_TYPES
+from noria.functions.losses import checking_losses
 from noria.functions.results.decoder import Budget, check_attributes, decode_within
 from noria.functions.results.notices import without_notices
 from noria.work.foreign_errors import error_number
@@ -118,6 +119,11 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES, budget: B
     """
     budget = budget or Budget()
     data = without_notices(data, budget.allowed, budget.on_miss)
+    with checking_losses(budget.allowed):
+        return _decode_parts(data, class_of, limit, budget)
+
+
+def _decode_parts(data: bytes, class_of: ClassOf, limit: int, budget: Budget) -> Any:
     if data[:1] != EXTENDED:
         return decode_within(budget, data, class_of, limit=limit)
     outer = decode(data[1:], limit=limit)

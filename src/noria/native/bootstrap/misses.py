@@ -43,6 +43,8 @@ VARIABLE: Final = "variable"
 """The call read this absent variable. The name is empty if it has listed or copied them all."""
 PROCESS_ID: Final = "process id"
 """The call read this id, which another worker may have too. The reason is the number of its own worker."""
+DREW: Final = "drew"
+"""The calls drew from the generator in this global. The reason is the hash of its first state."""
 RESET: Final = "reset"
 """An earlier call has changed this global of the script, and the process has dropped that change."""
 SHARED: Final = "shared"
@@ -65,6 +67,7 @@ KINDS: Final = (
     ATTRIBUTE,
     RUN_AGAIN,
     RAN_EARLIER,
+    DREW,
     GRADIENTS,
     BUILD,
     STATEMENT,

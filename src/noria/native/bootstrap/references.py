@@ -22,7 +22,8 @@ FOLDER: Final = "/.home/.noria-modules"
 """Holds the bootstrap's own files, and below ``files`` the folders of packages that bring their data."""
 SECTION: Final = struct.Struct("<BI")
 """The kind and the length of a section of the payload."""
-SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS, ZONE = range(11)
+SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS = range(10)
+ZONE, ORDERS = 10, 11
 HINTS: Final = 255
 """The kind of the last sections, which the miner reads too. See `noria.native.hints`."""
 FILE_BYTES: Final = 1 << 20
@@ -73,6 +74,8 @@ class Facts(NamedTuple):
     """Whether the calls' standard output returns with the result, and not in the log."""
     diagnostics: tuple[tuple[Any, ...], tuple[Any, ...]]
     """The loggers and the warning filters for `diagnostics_guest`."""
+    reports_draws: bool
+    """Whether to report the generators in globals from which the calls draw."""
 
 
 def split(rest: bytes) -> Sections:

@@ -13,7 +13,7 @@ import traceback
 import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from types import FunctionType
@@ -45,6 +45,7 @@ from noria.native.bootstrap.references import (
     INITIALIZER,
     KEPT,
     LINES,
+    ORDERS,
     PACKAGE,
     PASSING,
     SETTINGS,
@@ -59,7 +60,7 @@ from noria.native.bootstrap.reuse import LoadHistory, ScriptValues, WorkerValues
 from noria.native.bootstrap.script_changes import ScriptChanges
 from noria.native.bootstrap.segments import open_pickles
 from noria.native.bootstrap.zone import set_zone
-from noria.work.carried import diagnostics_guest
+from noria.work.carried import diagnostics_guest, generator_guest, set_guest
 
 IMAGE: Final = Path(FOLDER, "image")
 """The running call's sections without its function and arguments, for the Python processes that it starts."""
@@ -91,6 +92,7 @@ class Runner:
         self._filters: tuple[Any, ...] = ()
         self._own_filters: list[Any] = []
         """The warning filters that the initializer has added, which come before the script's."""
+        self._reports_draws = False
         self._is_spoilt = False
         """Whether the pool's globals show the effects of calls that will run again."""
         self._script_values: ScriptValues | None = None
@@ -130,7 +132,8 @@ class Runner:
                 for loader in loaders:
                     loader.note_start(start)
         output = printing.collecting() if self._returns_prints else printing.reporting()
-        with output, torch_modes.applied(modes), self._filtering():
+        draws = _noting_draws() if self._reports_draws else nullcontext()
+        with output, torch_modes.applied(modes), self._filtering(), draws:
             if _is_batch(function):
                 calls = [(run, printing.in_turns(tasks), *rest) for run, tasks, *rest in calls]
             values = [function(*positional, **named) for positional in printing.in_turns(calls)]
@@ -268,6 +271,9 @@ class Runner:
         self._returns_prints = facts.returns_prints
         loggers, self._filters = facts.diagnostics
         diagnostics_guest.print_records(loggers)
+        self._reports_draws = facts.reports_draws
+        for orders in sections[ORDERS]:
+            set_guest.keep_orders(marshal.loads(orders))
         self._units += 1
         if 0 < facts.units_max <= self._units:
             _end_process_after_unit()
@@ -344,6 +350,16 @@ class Runner:
 def saved_image() -> Sections:
     """Return the image of the call that has started this process."""
     return defaultdict(list, marshal.loads(IMAGE.read_bytes()))
+
+
+@contextmanager
+def _noting_draws() -> Iterator[None]:
+    end = generator_guest.observe(misses.own_modules)
+    try:
+        yield
+    finally:
+        for variable, state in end():
+            misses.note(misses.DREW, variable, state)
 
 
 def _is_batch(function: Any) -> bool:

@@ -118,10 +118,6 @@ class ImageWarnings:
         for variable, reason in plan.left_out.items():
             if variable.is_cache:
                 self.warn(f"{variable} stays behind ({reason}), so calls compute its entries again")
-        for name in sorted(reach.numbered_sets):
-            self.warn(
-                f"a call lists the set {name}, whose texts have another order there: use sorted({name})"
-            )
         # Such code may skip its training or get half a gradient, and then raises nothing that would show it.
         if "grad" in plan.modes and (training := TRAINING_NAMES & reach.names):
             self.warn(

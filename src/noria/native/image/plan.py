@@ -159,8 +159,6 @@ class ImageContents:
         The packages whose code uses ``__file__`` or ``__path__``.
     patches
         The variables of libraries that the user has replaced, each as ``module:name``.
-    numbered_sets
-        The sets of strings whose order matters to the code.
     running
         The modules that the jail may import from their source.
     libraries
@@ -189,7 +187,6 @@ class ImageContents:
     searched: set[str] = field(default_factory=set)
     readers: set[str] = field(default_factory=set)
     patches: set[str] = field(default_factory=set)
-    numbered_sets: set[str] = field(default_factory=set)
     running: dict[str, ParsedModule] = field(default_factory=dict)
     libraries: set[str] = field(default_factory=set)
     names: set[str] = field(default_factory=set)

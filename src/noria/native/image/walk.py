@@ -295,12 +295,6 @@ class ReferenceWalker:
         self._follow_imports(uses, str(variables.get("__name__")))
         for chain in uses.globals:
             self.follow_global(variables, chain)
-        for chain in uses.numbered:
-            value: Any = variables.get(chain.root)
-            for name in chain.attributes:
-                value = namespace(value).get(name)
-            if type(value) in (set, frozenset) and len(value) > 1 and type(next(iter(value))) is str:
-                self.reach.numbered_sets.add(".".join((chain.root, *chain.attributes)))
         for name in uses.stored:
             self.variable(variables, name)
         is_searching = any(chain.root in SEARCHES and chain.root not in variables for chain in uses.globals)

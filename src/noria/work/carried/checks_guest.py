@@ -93,3 +93,92 @@ def size(warning: str) -> None:  # noqa: D103
         return value
 
     vars(builtins).update(_noria_exact=exact, _noria_size=check)
+
+
+def number(warning: str) -> None:  # noqa: D103
+    import builtins
+
+    def check(value: Any) -> Any:
+        if type(value) is int:
+            vars(builtins)["_noria_warn"](warning)
+        return value
+
+    vars(builtins)["_noria_number"] = check
+
+
+def packing(_: str) -> None:  # noqa: D103
+    import builtins
+
+    def call(function: Any, /, *positional: Any, **named: Any) -> Any:
+        if getattr(function, "__module__", "") == "_struct" and positional:
+            codes, *rest = positional
+            codes = codes.decode() if type(codes) is bytes else codes
+            if type(codes) is str and codes[:1] not in "<>=!":
+                positional = codes.translate(str.maketrans("lLnNP", "qQqQQ")), *rest
+        return function(*positional, **named)
+
+    vars(builtins)["_noria_struct"] = lambda function: call.__get__(function)
+
+
+def hashing(warning: str) -> None:  # noqa: D103
+    import _imp
+    import builtins
+
+    # These are CPython's algorithms for 64 bits, with the hash seed 0 that native calls have too.
+    prime, mask, plain = 2**61 - 1, 2**64 - 1, hash
+
+    def of_tuple(items: Any) -> int:
+        mixed = 2870177450012600261
+        for item in items:
+            mixed = mixed + native(item) * 14029467366897019727 & mask
+            mixed = (mixed << 31 | mixed >> 33) * 11400714785074694791 & mask
+        return mixed + (len(items) ^ 2870177450012600261 ^ 3527539)
+
+    def of_set(items: Any) -> int:
+        mixed = (len(items) + 1) * 1927868237
+        for item in map(native, items):
+            mixed ^= (item ^ 89869747 ^ item << 16) * 3644798167 & mask
+        return (mixed ^ mixed >> 11 ^ mixed >> 25) * 69069 + 907133923
+
+    def of_text(text: Any) -> int:
+        if isinstance(text, str):
+            top = ord(max(text, default="a"))
+            encoding = "latin-1" if top < 256 else "utf-16-le" if top < 65536 else "utf-32-le"
+            text = text.encode(encoding, "surrogatepass")
+        return int.from_bytes(_imp.source_hash(0, text), "little") if text else 0
+
+    def of_real(value: Any) -> int:
+        top, bottom = value.as_integer_ratio() if hasattr(value, "as_integer_ratio") else (int(value), 1)
+        return abs(top) * pow(bottom, -1, prime) % prime * (-1 if top < 0 else 1)  # type: ignore[no-any-return]
+
+    def native(value: Any, /) -> int:
+        narrow = plain(value)
+        method: Any = type(value).__hash__
+        if method is tuple.__hash__:
+            wide = of_tuple(value)
+        elif method is frozenset.__hash__:
+            wide = of_set(value)
+        elif isinstance(value, (str, bytes)):
+            wide = of_text(value)
+        elif isinstance(value, complex):
+            wide = native(value.real) + 1000003 * native(value.imag)
+        elif hasattr(value, "imag"):
+            wide = of_real(value) if value == value and abs(value) != float("inf") else narrow
+        elif hasattr(value, "__dataclass_fields__") and method is not object.__hash__:
+            fields = value.__dataclass_fields__.values()
+            names = [one.name for one in fields if (one.compare if one.hash is None else one.hash)]
+            parts = tuple(getattr(value, name) for name in names)
+            wide = of_tuple(parts) if plain(parts) == narrow else unknown(narrow)
+        elif hasattr(value, "_name_") and narrow == plain(value._name_):
+            wide = of_text(value._name_)
+        else:
+            # A hash that comes from an address is arbitrary on every machine.
+            wide = narrow if value is None or method is object.__hash__ else unknown(narrow)
+        wide = (wide + 2**63 & mask) - 2**63
+        return -2 if wide == -1 else wide
+
+    def unknown(narrow: int) -> int:
+        vars(builtins)["_noria_warn"](warning)
+        return narrow
+
+    vars(builtins)["_noria_hash"] = lambda function: native if function is plain else function

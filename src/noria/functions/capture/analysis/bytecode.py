@@ -18,8 +18,6 @@ LOCAL_READS: Final = ("LOAD_FAST", "LOAD_DEREF", "LOAD_CLASSDEREF", "LOAD_FROM_D
 STORES: Final = ("STORE_FAST", "STORE_NAME", "STORE_GLOBAL", "STORE_DEREF")
 ATTRIBUTE_READS: Final = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
 ATTRIBUTE_WRITES: Final = frozenset({"STORE_ATTR", "DELETE_ATTR"})
-LIST_APPEND: Final = dis.opmap["LIST_APPEND"]
-NUMBERING: Final = ("enumerate", "list", "tuple", "zip")
 WITHOUT_EFFECT: Final = frozenset({"EXTENDED_ARG", "COPY", "NOP"})
 
 
@@ -50,8 +48,6 @@ class BytecodeUses:
         Those of `imports` that are outside its functions.
     imported
         The chains that start at a module which it imports. Their root is the module's name.
-    numbered
-        Those of `globals` whose items get positions, as in ``enumerate(WORDS)``.
     names
         All its names of globals and attributes.
     texts
@@ -64,7 +60,6 @@ class BytecodeUses:
     imports: dict[str, None] = field(default_factory=dict)
     eager_imports: dict[str, None] = field(default_factory=dict)
     imported: dict[DottedName, None] = field(default_factory=dict)
-    numbered: dict[DottedName, None] = field(default_factory=dict)
     names: set[str] = field(default_factory=set)
     texts: set[str] = field(default_factory=set)
 
@@ -79,9 +74,6 @@ def scan(code: CodeType, package: str) -> BytecodeUses:
         uses.names.update(inner.co_names)
         uses.texts.update(_texts(inner.co_consts))
         _scan_imports(steps, package, uses, aliases)
-        collects = "append" in inner.co_names or any(
-            LIST_APPEND in one.co_code[::2] for one in _nested(inner)
-        )
         if inner is code:
             uses.eager_imports = dict(uses.imports)
         for position, step in enumerate(steps):
@@ -90,8 +82,6 @@ def scan(code: CodeType, package: str) -> BytecodeUses:
             elif step.opname in GLOBAL_READS:
                 chains.append(_chain(step.argval, steps, position))
                 uses.globals[chains[-1]] = None
-                if _is_numbered(steps, position, collects):
-                    uses.numbered[chains[-1]] = None
             elif any(read in step.opname for read in LOCAL_READS):
                 # Newer versions of Python join two instructions, and give both names.
                 *others, name = step.argval if type(step.argval) is tuple else [step.argval]
@@ -121,12 +111,6 @@ def _texts(constants: tuple[object, ...] | frozenset[object]) -> Iterator[str]:
             yield constant
         elif isinstance(constant, tuple | frozenset):
             yield from _texts(constant)
-
-
-def _is_numbered(steps: list[dis.Instruction], position: int, collects: bool) -> bool:
-    before = [step.argval for step in steps[max(0, position - 2) : position] if step.opname in GLOBAL_READS]
-    is_collected = collects and steps[position + 1].opname == "GET_ITER"
-    return (is_collected or steps[position - 1].argval in NUMBERING) and "sorted" not in before
 
 
 def _chain(root: str, steps: list[dis.Instruction], position: int) -> DottedName:

@@ -1,8 +1,8 @@
 """Edit the user's source where the sandbox's 32-bit pointers would silently change a result.
 
-`sys.maxsize` becomes its native value. A set whose order may reach the result, an error whose text or `args`
-are read and an array whose size is read pass through the checks of `checks_guest`, because only the running
-code knows them. Lines keep their numbers.
+`sys.maxsize`, `hash` and the type codes of `struct` get their native values. A set whose order may reach
+the result, an error whose text or number is read and an array whose size is read pass through the checks of
+`checks_guest`, because only the running code knows them. Lines keep their numbers.
 """
 
 from __future__ import annotations
@@ -15,9 +15,22 @@ from itertools import accumulate, islice
 from numbers import Number
 from typing import Any, Final
 
-from noria.functions.capture.analysis.error_numbers import exposed_errors, formatted_errors, passes_error
+from noria.functions.capture.analysis.error_numbers import (
+    exposed_errors,
+    exposed_numbers,
+    formatted_errors,
+    passes_error,
+)
 from noria.functions.capture.analysis.positions import is_int32, passes_positions
-from noria.functions.capture.analysis.warnings import READS_MEMORY, SIZES, Risk, callee, name_of
+from noria.functions.capture.analysis.warnings import (
+    READS_MEMORY,
+    SIZES,
+    Risk,
+    callee,
+    is_hash_method,
+    name_of,
+)
+from noria.functions.capture.recipes import WIDE_CODES
 from noria.functions.preludes.patch_code import FOLDER
 from noria.primitives.syntax import parse_quietly
 from noria.work.carried import checks_guest
@@ -26,12 +39,22 @@ ORDER = "_noria_order("
 ERRNO = "_noria_errno("
 EXACT = "_noria_exact("
 SIZE = "_noria_size("
+NUMBER = "_noria_number("
+HASH = "_noria_hash("
+STRUCT = "_noria_struct("
 CHECKS: Final = (
-    (checks_guest.order, Risk.SET_ORDER, (ORDER,)),
-    (checks_guest.errno, Risk.ERROR_NUMBER, (ERRNO,)),
-    (checks_guest.size, Risk.POSITION_SIZE, (EXACT, SIZE)),
+    (checks_guest.order, Risk.SET_ORDER.value, (ORDER,)),
+    (checks_guest.errno, Risk.ERROR_NUMBER.value, (ERRNO,)),
+    (checks_guest.size, Risk.POSITION_SIZE.value, (EXACT, SIZE)),
+    (checks_guest.number, Risk.ERROR_NUMBER.value, (NUMBER,)),
+    (checks_guest.hashing, Risk.HASH.value, (HASH,)),
+    (checks_guest.packing, "", (STRUCT,)),
 )
 """The functions that add builtins, each with its warning and the starts of the builtins' calls."""
+PACKERS: Final = frozenset(
+    {"pack", "pack_into", "unpack", "unpack_from", "iter_unpack", "calcsize", "Struct"}
+)
+BYTE_USES: Final = frozenset({"tobytes", "frombytes", "itemsize", "byteswap", "memoryview", "frombuffer"})
 NATIVE_MAXSIZE: Final = str(2**63 - 1)
 TAKES_SIZE: Final = re.compile(
     r".*(?:limit|options?)|islice|range|deque|r?split|r?find|index|read\w*|\w*Queue|lru_cache|array2string"
@@ -104,7 +127,7 @@ def shared_values(all_traits: Set[str]) -> frozenset[str]:
 def checks_of(text: str) -> list[tuple[Callable[[Any], None], bytes | str]]:
     """Return the functions of `checks_guest` that must run before an edited text, each with its argument."""
     needed: list[tuple[Callable[[Any], None], bytes | str]] = [
-        (install, risk.value) for install, risk, names in CHECKS if any(name in text for name in names)
+        (install, warning) for install, warning, names in CHECKS if any(name in text for name in names)
     ]
     return needed and [(checks_guest.warn, (FOLDER / "notices.z").read_bytes()), *needed]
 
@@ -127,14 +150,9 @@ def may_differ(items: set[object] | frozenset[object]) -> bool:
 
 def orders_data(text: str) -> bool:
     """Return whether a function's result may have the order of one of its arguments or globals."""
-    return bool(ordered_names(text))
-
-
-def ordered_names(text: str) -> set[str]:
-    """Return the arguments and globals whose order a function's result may have."""
     parents = _parents(parse_quietly(text))
     own = {node.id for node in parents if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
-    return {node.id for node in _ordered(parents) if isinstance(node, ast.Name)} - own
+    return any(isinstance(node, ast.Name) and node.id not in own for node in _ordered(parents))
 
 
 def ordered_expressions(tree: ast.AST) -> set[ast.expr]:
@@ -161,8 +179,18 @@ def _changes(parents: dict[ast.AST, ast.AST], shared: frozenset[str]) -> Iterato
         user = parents[parents[node]] if isinstance(parents[node], ast.keyword) else parents[node]
         if not TAKES_SIZE.fullmatch(callee(user) or ""):
             yield node, NATIVE_MAXSIZE
-    checked = [(node, ERRNO) for node in exposed_errors(list(parents))]
+    yield from _type_codes(parents)
+    checked = [(node, HASH) for node in _hashes(parents)]
+    checked += [(node, ERRNO) for node in exposed_errors(list(parents))]
     checked += [(node, ERRNO) for node in formatted_errors(parents, is_shared=ERRORS in shared)]
+    for node in exposed_numbers(list(parents)):
+        match node:
+            case ast.Attribute(owner, "errno"):
+                checked.append((owner, ERRNO))
+            case ast.Constant():
+                yield node, NUMBER
+            case _:
+                checked.append((node, NUMBER))
     if SIZED_POSITIONS in shared:
         checked += [(node, SIZE) for node in _measured(parents) if not is_int32(node)]
         checked += [(node, EXACT) for node in parents if isinstance(node, ast.expr) and is_int32(node)]
@@ -172,6 +200,37 @@ def _changes(parents: dict[ast.AST, ast.AST], shared: frozenset[str]) -> Iterato
             user = parents[user]
         if not isinstance(user, ast.pattern | ast.arg) and isinstance(node, ANY_TYPE):
             yield node, check
+
+
+def _hashes(parents: dict[ast.AST, ast.AST]) -> Iterator[ast.expr]:
+    """Yield the expressions that may be the builtin `hash`, except in ``__hash__``."""
+    for node in parents:
+        match node:
+            case ast.Name("hash", ast.Load()) | ast.Attribute(ast.Name("builtins"), "hash", ast.Load()):
+                around: ast.AST = node
+                while around in parents and not is_hash_method(around):
+                    around = parents[around]
+                if not is_hash_method(around):
+                    yield node
+
+
+def _type_codes(nodes: Collection[ast.AST]) -> Iterator[tuple[ast.expr, str]]:
+    """Yield the changes that give C's `long` and pointers 64 bits. An `array` needs that only for bytes."""
+    uses_bytes = not BYTE_USES.isdisjoint(map(name_of, nodes))
+    for node in nodes:
+        match node:
+            case ast.Call(function, [codes, *_]) if callee(node) in PACKERS:
+                # Other objects have such methods too, among them a `Struct`, whose first argument is data.
+                is_function = name_of(getattr(function, "value", ast.Name("struct"))) == "struct"
+                text = ast.unparse(codes).lstrip("bf")
+                if isinstance(codes, ast.Constant | ast.JoinedStr):
+                    if text[1:2] not in "<>=!" and text != text.translate(WIDE_CODES):
+                        yield function, STRUCT
+                elif is_function and text[:2] not in ("'<", "'>", "'=", "'!"):
+                    yield function, STRUCT
+            case ast.Call(_, [ast.Constant("l" | "L" | "n" | "N" | "P" as code) as codes, *_]):
+                if (name := callee(node)) == "cast" or (name == "array" and uses_bytes and code in "lL"):
+                    yield codes, repr(code.translate(WIDE_CODES))
 
 
 def _apply(text: str, changes: Iterable[tuple[ast.expr, str]]) -> str:

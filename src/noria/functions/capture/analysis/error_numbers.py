@@ -13,13 +13,10 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-
-def _system_errors(names: Mapping[str, object]) -> frozenset[str]:
-    return frozenset(name for name, one in names.items() if type(one) is type and issubclass(one, OSError))
-
-
 NAMES: Final = frozenset(name for name in vars(errno) if name.startswith("E"))
-BUILTIN_ERRORS: Final = _system_errors(vars(builtins))
+BUILTIN_ERRORS: Final = frozenset(
+    name for name, one in vars(builtins).items() if type(one) is type and issubclass(one, OSError)
+)
 OTHER_ERRORS: Final = frozenset(vars(builtins)) - BUILTIN_ERRORS - {"Exception", "BaseException"}
 """A handler that names only these builtins catches no system error."""
 FORMATTERS: Final = re.compile(r"str|repr|ascii|(.*\.)?format(_exception(_only)?)?", re.DOTALL)
@@ -32,18 +29,15 @@ ERROR_TEXT: Final = rb"Err(?:no |or\()(\d{1,3})(?:\] |, ')(%s)" % b"|".join(
 """The number and message in the `str` or `repr` of a system error."""
 
 
-def exposes_errno(tree: ast.AST, names: Mapping[str, object] | None = None) -> bool:
-    """Return whether a number is used other than to compare it with another, name it, or make an error.
-
-    `names` are the code's globals, if they are known.
-    """
-    return _uses(list(ast.walk(tree)), BUILTIN_ERRORS | _system_errors(names or {}))[0]
+def exposed_numbers(nodes: list[ast.AST]) -> list[ast.expr]:
+    """Return the numbers that code uses other than to compare them, to name them, or to make an error."""
+    return _uses(nodes)[0]
 
 
 def exposed_errors(nodes: list[ast.AST]) -> list[ast.expr]:
     """Return the expressions whose `args` would expose a number in that way if they were system errors."""
     reads = [node for node in nodes if isinstance(node, ast.Attribute) and _is_arguments(node)]
-    harmless = _uses(nodes, BUILTIN_ERRORS)[1] if reads else set()
+    harmless = _uses(nodes)[1] if reads else set()
     for node in nodes if reads else ():
         match node:
             case ast.Subscript(owner, index):
@@ -107,11 +101,8 @@ def _may_be_result(node: ast.AST, parents: Mapping[ast.AST, ast.AST]) -> bool:
     return not isinstance(node, ast.Raise)
 
 
-def _uses(nodes: list[ast.AST], errors: frozenset[str]) -> tuple[bool, set[ast.AST]]:
-    """Return whether a number is exposed, and the nodes at which a number would be harmless."""
-    for node in nodes:
-        if isinstance(node, ast.ClassDef) and not errors.isdisjoint(map(ast.unparse, node.bases)):
-            errors |= {node.name}
+def _uses(nodes: list[ast.AST]) -> tuple[list[ast.expr], set[ast.AST]]:
+    """Return the exposed numbers, and the nodes at which a number would be harmless."""
     variables = {
         alias.asname or alias.name
         for node in nodes
@@ -140,7 +131,7 @@ def _uses(nodes: list[ast.AST], errors: frozenset[str]) -> tuple[bool, set[ast.A
             case ast.Assign([ast.Name(name)], value) if is_number(value):
                 variables.add(name)
                 harmless.update(ast.walk(value))
-    looked_up: list[ast.AST] = []
+    looked_up: list[ast.expr] = []
     for node in nodes:
         match node:
             case ast.Compare(left, _, right) if all(
@@ -151,7 +142,9 @@ def _uses(nodes: list[ast.AST], errors: frozenset[str]) -> tuple[bool, set[ast.A
                 parts = [one for case in cases for one in ast.walk(case.pattern)]
                 if all(is_number(one.value) for one in parts if isinstance(one, ast.MatchValue)):
                     harmless.update([subject, *parts])
-            case ast.Call(ast.Name(name), [_, _, *_] as given) if name in errors:
+            case ast.Call(ast.Name(name), [_, _, *_] as given) if name in BUILTIN_ERRORS or (
+                name[0].isupper() and name not in vars(builtins)
+            ):
                 # The number and the system's message are both translated.
                 harmless.update(given[:2] if isinstance(given[1], ast.Call) else given[:1])
             case (
@@ -164,8 +157,9 @@ def _uses(nodes: list[ast.AST], errors: frozenset[str]) -> tuple[bool, set[ast.A
                 harmless.add(number)
             case ast.Attribute(owner):
                 harmless.add(owner)
-    is_foreign = not all(is_number(one) or _is_first_argument(one) for one in looked_up)
-    return is_foreign or any(is_number(one) for one in nodes if one not in harmless), harmless
+    foreign = [one for one in looked_up if not (is_number(one) or _is_first_argument(one))]
+    numbers = (one for one in nodes if isinstance(one, ast.expr) and is_number(one) and one not in harmless)
+    return [*foreign, *numbers], harmless
 
 
 def _is_arguments(node: ast.AST) -> bool:

@@ -134,7 +134,7 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
         "globals" in names and _searches_globals(nodes),
         frozenset(probed),
         # A closure variable may have the builtin's name.
-        tuple(risk for risk in risks_of(node) if risk is not Risk.HASH or "hash" not in code.co_freevars),
+        risks_of(node),
         not SETTERS.isdisjoint(all_names) or any(map(_sets_attribute, nodes)),
         () if FORMULA_READERS.isdisjoint(all_names) else _formula_calls(code),
     )

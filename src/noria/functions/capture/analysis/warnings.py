@@ -7,7 +7,6 @@ import re
 from enum import Enum
 from typing import Final
 
-from noria.functions.capture.analysis.error_numbers import exposes_errno
 from noria.functions.results.notices import SandboxWarning
 from noria.primitives.voice import warn
 
@@ -18,12 +17,6 @@ SEEDERS: Final = frozenset(
 EVALUATORS: Final = ("eval", "exec")
 HASH_IN_TEXT: Final = r"(?<![_.])hash\(|(?:key=|map\()hash\b"
 """A use of `hash` in a text that the code may evaluate."""
-PACKERS: Final = frozenset(
-    {"pack", "pack_into", "unpack", "unpack_from", "iter_unpack", "calcsize", "Struct"}
-)
-NATIVE_FORMAT: Final = re.compile(r"@?[\w?\s]*[lLnNP][\w?\s]*")
-"""A format of `struct` or `memoryview.cast` with a C type that has 64 bits natively."""
-BYTE_USES: Final = frozenset({"tobytes", "frombytes", "itemsize", "byteswap", "memoryview", "frombuffer"})
 POSITIONS: Final = re.compile(
     r"(?:nan)?arg(?:sort|max|min|partition|where)|lexsort|(?:flat)?nonzero|searchsorted|digitize|intp"
 )
@@ -37,26 +30,17 @@ READS_MEMORY: Final = re.compile(
 class Risk(Enum):
     """A reason why a result may differ in the sandbox. The value is the warning, with its remedy."""
 
-    # The sandbox cannot return the native value: dictionaries need `hash` to agree with the interpreter's.
     HASH = (
-        "hash() has 32 bits in the sandbox, so its values for floats, tuples, texts and large integers "
-        "differ from native ones: use zlib.crc32 or hashlib for seeds and buckets"
+        "hash() has 32 bits in the sandbox, so this use of it gives another value than on your machine: "
+        "use zlib.crc32 or hashlib for seeds and buckets"
     )
     ERROR_NUMBER = (
         "errno has other numbers in the sandbox than on this machine: compare it only with names such as "
         "errno.ENOENT, and return errno.errorcode[number] or the exception itself"
     )
-    TYPE_CODE = (
-        "the type codes l, L, n, N and P of struct, array and memoryview have 32 bits in the sandbox, so the "
-        "bytes differ from native ones: use q or Q"
-    )
     POSITION_SIZE = (
         "positions, such as those of argsort, and np.intp have 32 bits in the sandbox, so their size and "
         "bytes differ from native ones: convert them with astype(np.int64)"
-    )
-    TEXT_ORDER = (
-        "a global set of texts has another order in the sandbox than in this process: iterate over "
-        "sorted(...) in both if the order matters"
     )
     SET_ORDER = (
         "a set of floats, tuples or large integers has another order in the sandbox, where hash() has 32 "
@@ -72,9 +56,7 @@ def risks_of(tree: ast.AST) -> tuple[Risk, ...]:
     """Return the risks that the syntax of a function or module shows."""
     nodes = list(ast.walk(tree))
     found = {
-        Risk.HASH: _uses_hash(tree, any(isinstance(one, ast.Name) and one.id in EVALUATORS for one in nodes)),
-        Risk.ERROR_NUMBER: exposes_errno(tree),
-        Risk.TYPE_CODE: _uses_native_sizes(nodes),
+        Risk.HASH: _evaluates_hash(nodes),
         Risk.POSITION_SIZE: _measures_positions(nodes),
     }
     return tuple(risk for risk, is_found in found.items() if is_found)
@@ -95,46 +77,24 @@ def name_of(node: ast.AST) -> str | None:
     return node.id if isinstance(node, ast.Name) else node.attr if isinstance(node, ast.Attribute) else None
 
 
-def _uses_hash(tree: ast.AST, runs_texts: bool) -> bool:
-    """Whether code uses the builtin outside ``__hash__``, where its value does not matter."""
-    waiting = [tree]
-    is_used = False
-    while waiting:
-        match node := waiting.pop():
-            case ast.Name("hash", ast.Load()) | ast.Attribute(ast.Name("builtins"), "hash"):
-                is_used = True
-            case ast.Call(ast.Attribute(_, "__hash__")):
-                is_used = True
-            case ast.ImportFrom("builtins", names):
-                is_used |= any(alias.name == "hash" for alias in names)
-            case ast.Constant(str(text)):
-                is_used |= runs_texts and re.search(HASH_IN_TEXT, text) is not None
-            case ast.Name("hash") | ast.arg("hash") | ast.FunctionDef("hash") | ast.alias("hash"):
-                return False
-            # The hash of a text differs between native processes too.
-            case ast.FunctionDef("__hash__") | ast.Call(ast.Name("hash"), [ast.Constant(str())]):
-                pass
-            case _:
-                waiting += ast.iter_child_nodes(node)
-    return is_used
-
-
-def _uses_native_sizes(nodes: list[ast.AST]) -> bool:
-    """Whether code packs C's `long` or pointers. An `array` of them refuses large values by itself."""
-    variables = {
-        node.targets[0].id: node.value
-        for node in nodes
-        if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)
-    }
-    uses_bytes = not BYTE_USES.isdisjoint(map(name_of, nodes))
+def _evaluates_hash(nodes: list[ast.AST]) -> bool:
+    """Whether code gets a hash in a way that `edits` cannot replace: from a text or a method."""
+    inside = {one for node in nodes if is_hash_method(node) for one in ast.walk(node)}
+    runs_texts = any(isinstance(node, ast.Name) and node.id in EVALUATORS for node in nodes)
     for node in nodes:
-        if isinstance(node, ast.Call) and node.args:
-            name = callee(node)
-            code = node.args[0]
-            if name in PACKERS or (uses_bytes and name in ("array", "cast")):
-                code = variables.get(code.id, code) if isinstance(code, ast.Name) else code
-                if NATIVE_FORMAT.fullmatch(text := _format(code)) and (name in PACKERS or not text[1:]):
-                    return True
+        match node:
+            case ast.Call(ast.Attribute(_, "__hash__")) if node not in inside:
+                return True
+            case ast.Constant(str(text)) if runs_texts and re.search(HASH_IN_TEXT, text):
+                return True
+    return False
+
+
+def is_hash_method(node: ast.AST) -> bool:
+    """Return whether a node defines ``__hash__``, whose value must agree with the interpreter's hashes."""
+    match node:
+        case ast.FunctionDef("__hash__") | ast.Assign([ast.Name("__hash__")]):
+            return True
     return False
 
 
@@ -170,13 +130,3 @@ def _measures_positions(nodes: list[ast.AST]) -> bool:
         and any(map(is_positions, [*node.args, *node.keywords]))
         for node in nodes
     )
-
-
-def _format(node: ast.AST) -> str:
-    """Return the known start of a format, without its computed counts."""
-    match node:
-        case ast.Constant(str(text)) | ast.BinOp(ast.Constant(str(text))):
-            return text.replace("%", "")
-        case ast.JoinedStr(parts):
-            return "".join(map(_format, parts))
-    return ""

@@ -1,0 +1,78 @@
+"""Find the sent globals that need more than a copy, on both tiers: random generators and sets of strings."""
+
+from __future__ import annotations
+
+import dis
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import pairwise
+from types import CodeType, FunctionType
+from typing import Any, TypeAlias
+
+from noria.functions.capture.origins import attribute_of
+from noria.functions.capture.state.computed_names import NamedGlobals
+from noria.work.carried.generator_guest import generators_in
+
+SentOrder: TypeAlias = tuple[str, str, str, tuple[Any, ...]]
+"""An entry for `set_guest.keep_orders`."""
+
+
+def global_generators(variables: NamedGlobals) -> list[object]:
+    """Return the generators that `generator_guest` will find in these variables."""
+    modules = {module for module, _ in variables}
+    values = (namespace.get(name) for (_, name), namespace in variables.items())
+    return [generator for value in values for generator in generators_in(value, modules)]
+
+
+def set_orders(variables: NamedGlobals, code: Iterable[object]) -> tuple[SentOrder, ...]:
+    """Return the orders of the sets of strings in these variables and in their attributes.
+
+    A set counts unless the functions in `code` use it only after ``in``, as they do with most large sets.
+    """
+    code = list(code)
+    sets = [entry for entry in _places(variables, set(map(id, code))) if type(entry[-1]) in (set, frozenset)]
+    functions = [one.__code__ for one in code if type(one) is FunctionType] if sets else []
+    iterated = frozenset[str]().union(*map(_used_whole, functions))
+    wanted = {id(members) for _, name, attribute, members in sets if (attribute or name) in iterated}
+    return tuple(
+        (module, name, attribute, tuple(members))
+        for module, name, attribute, members in sets
+        if id(members) in wanted and len(members) > 1 and all(map(_is_plain, members))
+        if any(map(has_text, members))
+    )
+
+
+def has_text(member: object) -> bool:
+    """Return whether the hash of a set's member depends on the hash seed."""
+    return isinstance(member, str | bytes) or (type(member) is tuple and any(map(has_text, member)))
+
+
+@lru_cache(maxsize=1024)
+def _used_whole(code: CodeType) -> frozenset[str]:
+    """Return the globals and attributes that code reads other than to look for a member."""
+    steps = pairwise(dis.get_instructions(code))
+    names = frozenset(
+        step.argval for step, after in steps if step.opcode in dis.hasname and after.opname != "CONTAINS_OP"
+    )
+    return names.union(*(_used_whole(one) for one in code.co_consts if type(one) is CodeType))
+
+
+def _places(variables: NamedGlobals, sent: set[int]) -> Iterator[tuple[str, str, str, Any]]:
+    """Yield the variables, and the attributes that are sure to be sent with them."""
+    for (module, name), namespace in variables.items():
+        value = namespace.get(name)
+        yield module, name, "", value
+        kind = type(value)
+        if id(value) in sent if issubclass(kind, type) else id(kind) in sent and _has_plain_pickle(kind):
+            yield from ((module, name, *item) for item in list(attribute_of(value, "__dict__", {}).items()))
+
+
+def _has_plain_pickle(kind: type) -> bool:
+    hooks = "__getstate__", "__reduce__", "__reduce_ex__"
+    return all(getattr(kind, hook) is getattr(object, hook) for hook in hooks)
+
+
+def _is_plain(member: object) -> bool:
+    if type(member) is tuple:
+        return all(map(_is_plain, member))
+    return member is None or type(member) in (str, bytes, int, float, bool)
