@@ -89,6 +89,17 @@ def test_numpy_and_pandas_read_the_present(science, move_to):
         assert_present(lambda: list(made.map(scientific_seconds, [0] * 3, chunksize=3))[2])
 
 
+def test_a_scientific_chunk_may_build_its_function_again(science):
+    seen = []
+
+    def note(number):
+        seen.append(time.time())
+        return np.int64(number + len(seen))
+
+    with LocalExecutor(1, runtime=science) as made:
+        assert list(made.map(note, range(3), chunksize=3)) == [1, 2, 3]
+
+
 @pytest.mark.skipif(not Path(BERLIN).exists(), reason="the system has no time zones")
 def test_a_zone_has_its_history_and_the_option_env_replaces_it(executor, move_to):
     move_to("Europe/Berlin")

@@ -129,7 +129,7 @@ def test_a_resumed_map_reuses_the_results_of_other_items(value, load, tmp_path, 
     study = load(text)
     for items in [study.Other(), study.Box(1), study.Box(2)], [study.Box(2)]:
         with LocalExecutor(1, resume=tmp_path / "saved") as executor:
-            assert list(executor.map(study.call, items)) == list(map(study.call, items))
+            assert list(executor.map(study.call, items, chunksize=3)) == list(map(study.call, items))
     with LocalExecutor(1, resume=tmp_path / "saved") as executor:
         again = executor.submit(study.call, study.Box(1))
     assert (again.is_reused, again.result()) == (True, study.Box(1).read())

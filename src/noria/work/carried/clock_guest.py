@@ -33,7 +33,7 @@ def begin(replaced: bytes) -> Any:
     first, second = marshal.loads(replaced)
     program.objects.clear()
     program.run([first])
-    if "callee" in harness:
+    if len(harness["steps"]) == 1:
         # The function has only one step, so the harness has already looked it up.
         harness["callee"] = program.value(harness["entry"])
     program.run([second])
