@@ -2,6 +2,10 @@
 
 import pytest
 
+from noria.hosting.client.kept_options import KeptOptions, own_variables
+from noria.hosting.client.packing import chunked
+from noria.hosting.version import OPTIONS, Settings
+
 pytestmark = pytest.mark.long
 
 WRITE = """
@@ -27,3 +31,14 @@ async def test_a_link_in_its_place_leads_to_nothing_outside_the_jail(new_service
     (tmp_path / "data/.home").symlink_to(tmp_path / "outside")
     assert await (await new_service()).stdout("echo runs") == "runs\n"
     assert list((tmp_path / "outside").iterdir()) == []
+
+
+async def test_a_stored_version_that_has_asked_for_its_home_folder_finds_it(new_service):
+    variables = {"HOME": "/data/.home", "XDG_CACHE_HOME": "/.home/.cache"}
+    version, chunks = chunked({OPTIONS: b'{"cores":2,"keeps_home":true}'})
+    assert KeptOptions.of(version, chunks.__getitem__) == KeptOptions(cores=2)
+    assert own_variables(Settings("native", "", variables)) == {}
+    earlier = await new_service(variables=variables)
+    await earlier.stdout("echo kept > ~/note")
+    await earlier.jail.close()
+    assert await (await new_service()).stdout("cat ~/note") == "kept\n"
