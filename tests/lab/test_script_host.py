@@ -243,8 +243,13 @@ def test_a_sweep_survives_a_kill_and_a_drain_and_the_money_returns(group: Group,
     owner.run(f"job collect {owner.job}")
     assert not owner.folder.exists()
     lines = (owner.project / "drawn.txt").read_text().splitlines()
-    assert len(lines) >= CALLS + 4 + 12
-    # A call that ran again would have drawn other bytes.
+    assert len(lines) == CALLS
+    # A call that ran again would have drawn other bytes than before the restart.
+    earlier = [
+        path.read_text().splitlines() for path in owner.laptop.home.rglob("*-interrupted-*/*/drawn.txt")
+    ]
+    assert len(earlier) == 2
+    assert all(each == lines[: len(each)] for each in earlier)
     assert sorted(int(line.split()[0]) for line in set(lines)) == list(range(CALLS))
 
     def settled() -> list[dict] | None:
@@ -354,7 +359,7 @@ def test_a_full_disk_loses_nothing(group: Group, owner: Owner) -> None:
     owner.await_line("ready", 2)
     owner.let_go()
     owner.run(f"job collect {owner.job} --wait")
-    assert (owner.project / "starts.txt").read_text() == "start\n" * 2
+    assert (owner.project / "starts.txt").read_text() == "start\n"
 
 
 def test_three_starts_end_a_script_whose_folder_goes_after_two_weeks(group: Group, owner: Owner) -> None:
@@ -365,7 +370,7 @@ def test_three_starts_end_a_script_whose_folder_goes_after_two_weeks(group: Grou
         group.host.noria("network up").finish()
     stored = owner.await_end()
     assert "3 times within 10 minutes" in stored["reason"]
-    assert (owner.folder / terms.KEPT / terms.PROJECT / "starts.txt").read_text() == "start\n" * 3
+    assert (owner.folder / terms.KEPT / terms.PROJECT / "starts.txt").read_text() == "start\n"
 
     group.host.noria("network down --yes").finish()
     stored["ended_at"] -= terms.KEPT_SECONDS

@@ -23,6 +23,7 @@ from noria.client.files.delivery.backups import Backups, chunks_of
 from noria.client.files.output import Content, version_of
 from noria.client.files.place_turns import Turn
 from noria.client.files.places import versions_in, with_folders
+from noria.client.resume.interrupted import bring_back_missing
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.hashes import blake3
@@ -163,7 +164,8 @@ class LineEdits:
 def log_beside(results: Path) -> Path:
     """Return the path of a results file's log. Whoever has deleted that file wants all edits made again."""
     path = results.parent / f".{results.name}.edits"
-    if not os.path.lexists(results) and os.path.lexists(path):
+    bring_back_missing(path)
+    if not bring_back_missing(results) and os.path.lexists(path):
         with writing(path):
             path.unlink()
     return path

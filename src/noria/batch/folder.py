@@ -36,6 +36,7 @@ from noria.client.files.places import (
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.client.resume.interrupted import bring_back_missing
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.scripts import Script, ScriptFunction
 from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
@@ -309,6 +310,8 @@ class UnitFolder:
         placed, others = self.places.split(files) if self.places else ({}, files)
         folder = self._output_dir
         saved = saved_names(map(self._name, others)).values()
+        for path in saved_paths([*placed, *map(self._name, others)], folder, self.places).values():
+            bring_back_missing(path)
         if folder is not None and not all(map(folder.has, saved)):
             return True
         sent = versions_in((self.inputs or SCRATCH).folder)

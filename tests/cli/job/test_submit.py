@@ -225,10 +225,10 @@ def test_the_page_follows_a_script_whose_money_returns_while_its_host_is_off(
     line_with(following, "waiting for it")
     second.output("up")
     line_with(following, "starts again from the top")
-    tab.sees("may have rows twice")
+    tab.sees("has started 2 times")
     wait_for("the second start", lambda: script_logs(second).count("\nbegun") == 2, WAIT_SECONDS)
-    assert "may have rows twice" in laptop.output("collect", job)
-    assert Path("rows").read_text() == "step\nstep\n"
+    assert "written before a restart" in laptop.output("collect", job)
+    assert Path("rows").read_text() == "step\n"
 
     second.output("down", "--yes")
     assert "unknown state" in unwrapped(laptop.run("list").stderr)

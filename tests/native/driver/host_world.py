@@ -103,7 +103,16 @@ class HostWorld(World):
         return time.time() + self.ahead_seconds
 
     async def order(
-        self, script, files=None, *, job=1, session=SESSION, grant=None, start=("sh", "-c"), **changes
+        self,
+        script,
+        files=None,
+        *,
+        job=1,
+        session=SESSION,
+        grant=None,
+        start=("sh", "-c"),
+        keeps_files=False,
+        **changes,
     ):
         """Order a shell script as a driver. Return the requester, and the refusal if there is one."""
         private = {"public": False, "directed": True, "replicas": 1, "session_key": session.address}
@@ -117,7 +126,11 @@ class HostWorld(World):
         grant = grant or make_grant(BOSS, ROOT, MINER.address, session.address, 0, int(self.clock()) + 3600)
         fields = {
             "command": (*terms.COMMAND, *start, script),
-            "env": ((terms.GRANT_VARIABLE, terms.encode_grant(grant)), (terms.KEY_VARIABLE, "5ec2e7" * 8)),
+            "env": (
+                (terms.GRANT_VARIABLE, terms.encode_grant(grant)),
+                (terms.KEEP_VARIABLE, "1" * keeps_files),
+                (terms.KEY_VARIABLE, "5ec2e7" * 8),
+            ),
             "driver": terms.driver_name(session.address),
             "memory_bytes": GIB // 4,
             "seconds": 3720,

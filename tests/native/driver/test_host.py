@@ -99,14 +99,34 @@ async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
     assert (await world.scripts()).memory_bytes == 2 * GIB
 
 
-async def test_a_script_starts_again_with_its_files_but_only_three_times(world):
-    await world.order(f"echo x >> count; echo x >> ~/count; {FOR_EVER}")
+async def test_a_script_starts_again_with_the_submitted_files_but_only_three_times(world):
+    script = (
+        "for f in count sub/table ~/count; do echo x >> $f; done; rm -r gone; mkdir new; cat gone2; rm gone2"
+    )
+    await world.order(f"set -e; {script}; {FOR_EVER}", {"sub/table": b"head\n", "gone/a": b"", "gone2": b""})
     for start in 1, 2, 3:
         await world.printed("ready", start)
         await world.miner.restart()
     assert "3 times within 10 minutes" in (await world.ended()).reason
-    assert (await world.script("read", "count")).data == b"x\n" * 3
-    assert (world.folder / terms.KEPT / terms.HOME / "count").read_bytes() == b"x\n" * 3
+    earlier = f"{terms.HOME_PREFIX}{terms.INTERRUPTED}2"
+    for name in "count", f"{terms.HOME_PREFIX}count", f"{earlier}/project/count", f"{earlier}/home/count":
+        assert (await world.script("read", name)).data == b"x\n"
+    assert (await world.script("read", "sub/table")).data == b"head\nx\n"
+    assert f"{earlier}/project/sub/table" in [one.path for one in (await world.script("files")).files]
+    assert f"set aside in ~/{terms.INTERRUPTED}2" in await world.log()
+
+
+async def test_the_files_of_an_interrupted_start_give_way_to_the_next(world):
+    world.storage_bytes = 64 << 20
+    await world.miner.restart()
+    await world.order(f"head -c 20M /dev/zero > large; {UNTIL_GO}")
+    await world.printed("ready")
+    await world.miner.restart()
+    await world.printed("ready", 2)
+    earlier = world.folder / terms.KEPT / terms.HOME / f"{terms.INTERRUPTED}1"
+    await world.until(lambda: not earlier.exists())
+    (world.folder / terms.KEPT / terms.PROJECT / "go").touch()
+    assert (await world.ended()).exit_code == 0
 
 
 async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypatch):
@@ -189,9 +209,9 @@ async def test_a_script_that_exceeds_its_storage_keeps_its_files_and_ends_no_oth
     assert other.state.phase != "ended"
 
 
-async def test_a_script_waits_while_the_disk_is_full(world, monkeypatch):
+async def test_a_script_waits_while_the_disk_is_full_and_may_keep_its_files(world, monkeypatch):
     monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
-    await world.order(f"echo x >> count; {FOR_EVER}")
+    await world.order(f"echo x >> count; {FOR_EVER}", keeps_files=True)
     await world.printed("ready")
     with monkeypatch.context() as patch:
         patch.setattr(world.machine.storage, "free_bytes", lambda: -1)

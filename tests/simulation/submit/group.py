@@ -146,6 +146,7 @@ class MemberJails(calls.Jails):
             process.computer = node.computer
             node.on_death.append(process.kill)
             group.variables.of(process).update(call.env)
+            group.variables.of(process)[terms.PROJECT_VARIABLE] = str(jail.folder.kept / terms.PROJECT)
             group.variables.give_home(process, jail.folder.kept / terms.HOME)
         run = Run()
         run.limit_ends_at = began + call.seconds

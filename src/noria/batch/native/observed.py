@@ -8,6 +8,7 @@ from pathlib import Path
 
 from noria.batch.native.lines import Line
 from noria.batch.native.record import NAME, Ending
+from noria.client.resume.interrupted import bring_back_missing
 from noria.client.resume.schema import PROJECT_TABLES
 from noria.native.project.observed_history import ProjectHistory
 from noria.native.project.observer import CallObserver
@@ -55,7 +56,7 @@ class ObservedLines:
         if not self._collects and self._history.reuse(ending.observed, self._began) is None:
             self._outdated[line] = ending
             return True
-        return not all(os.path.lexists(self._output_dir / name) for name in ending.saved)
+        return not all(bring_back_missing(self._output_dir / name) for name in ending.saved)
 
     def seed_for(self, seed: bytes) -> bytes:
         """See `ProjectHistory.seed_for`."""

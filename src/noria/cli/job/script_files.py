@@ -13,7 +13,7 @@ from noria.cli.job.submitted import story
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.client.resume.folder import NAME as RESUME_NAME
-from noria.jail.driver.terms import ScriptRecord
+from noria.jail.driver.terms import HOME_PREFIX, INTERRUPTED, ScriptRecord
 from noria.operate.submitted import records, watching
 from noria.operate.submitted.collecting import collect_script, recover_record
 from noria.operate.submitted.placing import CollectedFiles
@@ -107,6 +107,7 @@ def _file_warnings(found: CollectedFiles) -> Iterator[str]:
 
 
 def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
+    earlier = [name for name in found.aside if name.startswith(HOME_PREFIX + INTERRUPTED)]
     others = [name for name in found.aside if RESUME_NAME not in name.split("/")]
     groups = [
         (found.written, f"written to {record.project}"),
@@ -121,7 +122,11 @@ def _file_lines(record: ScriptRecord, found: CollectedFiles) -> Iterator[str]:
         (found.wrong_modes, "without the script's execute bit, so check and use chmod"),
         (sorted(found.removed), f"removed, with backups in {found.backups}"),
         *_stayed_groups(found.stayed),
-        (others, f"hidden or not allowed in the project, and so kept in {found.aside_folder}"),
+        (earlier, f"written before a restart, and kept in {found.aside_folder}"),
+        (
+            sorted(set(others).difference(earlier)),
+            f"hidden or not allowed in the project, and so kept in {found.aside_folder}",
+        ),
         (found.missing, "not fetched, because it was changing or the member did not give it"),
     ]
     for names, fate in groups:

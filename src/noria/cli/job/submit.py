@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -82,6 +83,14 @@ async def submit(
         ),
     ] = None,
     allow: AllowFlag = None,
+    keep_files: Annotated[
+        bool,
+        typer.Option(
+            "--keep-files",
+            help="Leave the script its files if the member restarts, because it continues from them. By "
+            "default they are set aside, so that no row is appended twice.",
+        ),
+    ] = False,
     node: NodeOption = None,
 ) -> CliOutput:
     """Run a script on a member of your group, so that this machine can leave.
@@ -95,7 +104,8 @@ async def submit(
     from noria.operate.submitted.sending import ScriptOptions, Submission
 
     warnings.showwarning = show_warning
-    submission = Submission(ScriptOptions.parse(on, budget, time_limit, memory), note, warn)
+    options = replace(ScriptOptions.parse(on, budget, time_limit, memory), keeps_files=keep_files)
+    submission = Submission(options, note, warn)
     project = read_project(
         Path.cwd(), argv, files or (), comma_separated(packages), env or (), conda, parse_allow(allow)
     )

@@ -22,7 +22,7 @@ such a unit running.
 a stored result if it was verified well enough (`checks.py`), can be decoded with this run's classes
 (`reader.py`, `symbols.py`), and still has its files (`outputs.py`). Any other call goes to the executor's
 backend with a `ResultRecord` (`record.py`), which saves its result. `old_keys.py` finds the calls that
-earlier releases have stored under other keys.
+earlier releases have stored under other keys. `interrupted.py` finds their files after a script's restart.
 
 Invariants:
 

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from noria.client.files.output import UNIT_DIGITS, Content, OutputFolder, saved_names
+from noria.client.resume.interrupted import bring_back
 from noria.client.resume.program import ScriptRun
 from noria.client.resume.report import ReuseReport
 from noria.client.resume.tables import ResumeTables
@@ -88,7 +89,9 @@ class OutputTracker:
         with self._lock:
             for name, saved in names.items():
                 found = _file_digest(self._output, saved)
-                if found == digests[name]:
+                if found == digests[name] or (
+                    found is None and bring_back_saved(self.path / saved, digests[name])
+                ):
                     continue
                 if found is not None and digests[name] and not self._former_unit(key, saved, found):
                     raise FileExistsError(
@@ -178,6 +181,11 @@ def _warn_of_left(
         and _file_digest(output, name) == digest
     ]
     warn_of_stale(names, "calls that only an earlier run has made")
+
+
+def bring_back_saved(path: Path, digest: bytes) -> bool:
+    """Bring back a call's file that a script's restart has set aside, and return whether there was one."""
+    return bring_back(path, lambda version: path_digest(version) == digest)
 
 
 def content_digest(content: Content) -> bytes:

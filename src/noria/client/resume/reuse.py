@@ -17,7 +17,7 @@ from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.edits import EditHistory
 from noria.client.resume.errors import RunChanged
 from noria.client.resume.option import Changed
-from noria.client.resume.outputs import OutputTracker, path_digest
+from noria.client.resume.outputs import OutputTracker, bring_back_saved, path_digest
 from noria.client.resume.reader import StoredResultDecoder
 from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.symbols import SymbolTable
@@ -189,6 +189,9 @@ class StoredValues:
         paths = saved_paths(placed_digests, None, places, own)
         edits = self._edits
         superseded = edits.superseded(call.inputs) if edits and call.inputs else set()
+        sent = call.inputs.present if call.inputs else EMPTY_FOLDER
+        for name in paths.keys() - superseded - versions_in(sent).keys():
+            bring_back_saved(paths[name], digests[name])
         lost = [
             name for name in paths if name not in superseded and path_digest(paths[name]) != digests[name]
         ]
@@ -207,7 +210,6 @@ class StoredValues:
             paths |= {name: self._outputs.path / saved for name, saved in saved_names(other_digests).items()}
         if self._writer is None:
             return paths
-        sent = call.inputs.present if call.inputs else EMPTY_FOLDER
         due = {name: placed[name] for name in lost}
         removed_later = {name for name in superseded if name not in versions_in(sent)}
         if not self._writer.reserve(placed_digests.keys() - due - removed_later, versions_in(sent)):

@@ -24,6 +24,7 @@ import structlog
 from noria.jail.driver import terms
 from noria.jail.driver.store import file_hash, fingerprint
 from noria.jail.driver.supervisor import Driver
+from noria.jail.driver.terms import HOME_PREFIX
 from noria.jail.opening import open_as
 from noria.jail.usage import DEPTH_MAX, INODES_MAX
 from noria.market.messages import (
@@ -190,9 +191,6 @@ class ScriptRequests:
 
 ENTRIES_MAX: Final = 2 * INODES_MAX
 """A script is stopped at half of this, but can create more files before it is measured again."""
-HOME_PREFIX: Final = ".noria-home/"
-"""The files in the script's home folder return below this name, except its hidden ones: those are its wallet
-and the caches of libraries. The name is hidden itself, so that they stay out of the owner's project."""
 _SHOWN_CHARACTERS: Final = 200
 
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import ctypes
 import os
+import shutil
 import stat
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,6 +20,7 @@ import msgspec
 import structlog
 
 from noria.jail.driver import terms
+from noria.jail.opening import open_as
 from noria.jail.placing import plan_folder
 from noria.jail.process import hand_over, remove_folder
 from noria.jail.protocol.calls import Call
@@ -29,6 +32,10 @@ from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
 
 _OWNER_MAY_WRITE: Final = 0o600
+_OWN_NAMES: Final = ".noria"
+"""Begins the names of resume folders, of commands' records and of backups, which all outlast a restart."""
+_WORKFLOW: Final = ".snakemake"
+_STAGING: Final = "interrupted"
 
 _log = structlog.get_logger(__name__)
 
@@ -122,16 +129,25 @@ class DriverFolder:
         self.kept.mkdir(0o700)
         self.signals.mkdir(exist_ok=True)
         self.signals.chmod(0o755)
-        project = self.kept / terms.PROJECT
-        plan = plan_folder(source, call)
-        for folder in (self.kept / terms.HOME, project, *(project / name for name in plan.folders)):
-            folder.mkdir(0o755)
-            hand_over(folder)
+        for folder in self.kept / terms.HOME, self.kept / terms.PROJECT:
+            _make_folder(folder)
         (self.kept / terms.LOG).touch(PRIVATE)
         hand_over(self.kept / terms.LOG)
-        sent = dict.fromkeys(plan.folders, b"")
+        sent = self.place(source, call, lambda _: True, check)
+        (self.path / terms.SENT_FILE).write_bytes(msgspec.json.encode(sent))
+        self.sync()
+
+    def place(
+        self, source: FolderSource, call: Call, is_wanted: Callable[[str], bool], check: Callable[[], None]
+    ) -> dict[str, bytes]:
+        """Create the wanted ones of the sent files and folders, and return their fingerprints."""
+        project = self.kept / terms.PROJECT
+        plan = plan_folder(source, call)
+        sent = dict.fromkeys(filter(is_wanted, plan.folders), b"")
+        for name in sent:
+            _make_folder(project / name)
         for entry in source.folder.entries:
-            if (placement := plan.files.get(entry.path)) is None:
+            if (placement := plan.files.get(entry.path)) is None or not is_wanted(entry.path):
                 continue
             with (project / entry.path).open("x+b") as file:
                 for chunk in entry.chunks:
@@ -148,10 +164,37 @@ class DriverFolder:
                 if placement.time_ns is not None:
                     os.utime(descriptor, ns=(placement.time_ns, placement.time_ns))
         for name, time_ns in plan.folders.items():
-            if time_ns is not None:
+            if time_ns is not None and name in sent:
                 os.utime(project / name, ns=(time_ns, time_ns))
-        (self.path / terms.SENT_FILE).write_bytes(msgspec.json.encode(sent))
-        self.sync()
+        return sent
+
+    def set_aside(self, start: int, bytes_max: int) -> set[str]:
+        """Move away what a start has written, and return the sent paths that `place` must create again.
+
+        The next start would otherwise append its rows to those of this one. The jail must be dead. At most
+        `bytes_max` are read. After a crash, a second call finishes the work.
+        """
+        staging = self.kept / _STAGING
+        sweep = _Sweep(self.kept, self.sent(), bytes_max)
+        try:
+            sweep.visit(Path(terms.PROJECT))
+            sweep.visit(Path(terms.HOME))
+        finally:
+            # The script could not reach the folder so far, and so has put no link in the way.
+            if os.path.lexists(target := self.interrupted(start)):
+                remove_folder(staging)
+            elif staging.exists():
+                staging.rename(target)
+        return sweep.lacking()
+
+    def interrupted(self, start: int) -> Path:
+        """Return the folder with what `set_aside` has moved."""
+        return self.kept / terms.HOME / f"{terms.INTERRUPTED}{start}"
+
+    def drop_interrupted(self, start: int) -> None:
+        """Delete that folder, without following a link. The jail may be running."""
+        with suppress(RecursionError):
+            shutil.rmtree(self.interrupted(start), ignore_errors=True)
 
     def sent(self) -> dict[str, bytes]:
         """Return the `fingerprint` of each sent file. A folder ends with a slash, and has an empty one."""
@@ -178,6 +221,76 @@ class DriverFolder:
         """Delete the folder. The record goes first, so that the next start removes what a crash leaves."""
         (self.path / terms.STATE_FILE).unlink(missing_ok=True)
         remove_folder(self.path)
+
+
+class _Sweep:
+    """One pass of `DriverFolder.set_aside`. Its paths begin at `kept`, and it follows no link."""
+
+    def __init__(self, kept: Path, sent: dict[str, bytes], bytes_max: int) -> None:
+        self._kept = kept
+        self._sent = sent
+        self._bytes_left = bytes_max
+        self._untouched: set[Path] = set()
+
+    def visit(self, folder: Path) -> None:
+        """Move the changed and the new entries below a real folder."""
+        self._unlock(folder)
+        if self._is_folder(folder / _WORKFLOW):
+            # Snakemake resumes by its files. Only its locks would keep it from starting.
+            self._untouched.add(folder)
+            self._unlock(folder / _WORKFLOW)
+            if os.path.lexists(self._kept / folder / _WORKFLOW / "locks"):
+                self._move(folder / _WORKFLOW / "locks")
+            return
+        # The hidden entries of the home folder are the wallet, the journal of jobs, and caches.
+        staying = (".", terms.INTERRUPTED) if folder == Path(terms.HOME) else _OWN_NAMES
+        for path in [folder / each.name for each in (self._kept / folder).iterdir()]:
+            name = str(path).removeprefix(f"{terms.PROJECT}/") if path.parts[0] == terms.PROJECT else None
+            if path.name.startswith(staying):
+                self._untouched.add(path)
+            elif self._is_folder(path):
+                self.visit(path)
+                if f"{name}/" not in self._sent and not any((self._kept / path).iterdir()):
+                    self._make_aside(path)
+                    (self._kept / path).rmdir()
+            elif name not in self._sent or self._fingerprint(path) != self._sent[name]:
+                self._move(path)
+
+    def lacking(self) -> set[str]:
+        """Return the sent paths that are missing, except in the folders that have stayed as they were."""
+        paths = {name: Path(terms.PROJECT, name) for name in self._sent}
+        swept = (name for name, path in paths.items() if self._untouched.isdisjoint(path.parents))
+        return {name for name in swept if not os.path.lexists(self._kept / paths[name])}
+
+    def _is_folder(self, path: Path) -> bool:
+        return not (self._kept / path).is_symlink() and (self._kept / path).is_dir()
+
+    def _unlock(self, folder: Path) -> None:
+        (self._kept / folder).chmod((self._kept / folder).stat().st_mode | 0o700)
+
+    def _fingerprint(self, path: Path) -> bytes | None:
+        with suppress(OSError), open_as(str(self._kept / path), None, stat.S_IFREG) as descriptor:
+            status = os.fstat(descriptor)
+            if status.st_size <= self._bytes_left:
+                self._bytes_left -= status.st_size
+                return fingerprint(file_hash(descriptor, status.st_size, lambda: None), status.st_mode)
+        return None
+
+    def _make_aside(self, folder: Path) -> None:
+        for step in (*reversed(folder.parents), folder):
+            with suppress(FileExistsError):
+                _make_folder(self._kept / _STAGING / step)
+
+    def _move(self, path: Path) -> None:
+        if self._is_folder(path):
+            self._unlock(path)
+        self._make_aside(path.parent)
+        (self._kept / path).rename(self._kept / _STAGING / path)
+
+
+def _make_folder(folder: Path) -> None:
+    folder.mkdir(0o755)
+    hand_over(folder)
 
 
 def folder_of(root: Path, owner: bytes, name: str) -> DriverFolder:

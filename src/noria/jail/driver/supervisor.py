@@ -48,6 +48,7 @@ KILL_SECONDS: Final = terms.STOP_SECONDS + 5.0
 POLL_SECONDS: Final = 0.5
 INTERRUPTED: Final = f"it was interrupted {STARTS_MAX} times within {STARTS_SECONDS // 60} minutes"
 OUT_OF_TIME: Final = "it reached its time limit"
+FILES_LOST: Final = "the machine has lost its sent files"
 _INTO_LOG: Final = ("/bin/sh", "-c", f'exec "$@" >> {terms.JAIL_KEPT}/{terms.LOG} 2>&1', "sh")
 """The log then also has the errors of a wrapper that cannot even start."""
 _EXIT_CODE: Final = re.compile(rb"exit code ([0-9]{1,3})")
@@ -98,6 +99,7 @@ class Driver:
         self.unserved_since = inf
         self.orders: dict[object, Callable[[], None]] = {}
         self._files: FolderSource | None = None
+        self._dropped_starts = 0
         self._run: Run | None = None
         self._note = ""
         self._may_clean_up = True
@@ -124,13 +126,12 @@ class Driver:
         return ScriptState(self.name, phase, shown, exit_code, stored.starts, self.is_funded)
 
     def attach(self, order: object, files: FolderSource | None, on_end: Callable[[], None]) -> None:
-        """Take an order, whose files become the project unless the driver has one."""
+        """Take an order, whose files become the project at the first start and after each restart."""
         if self.has_ended:
             on_end()
             return
         self.orders[order] = on_end
-        if not self.stored.is_unpacked:
-            self._files = files or FolderSource(EMPTY_FOLDER, {})
+        self._files = files or FolderSource(EMPTY_FOLDER, {})
 
     def end(self, reason: str, *, may_clean_up: bool) -> None:
         """End it for good. If it `may_clean_up`, the script gets Ctrl-C and some time first."""
@@ -186,11 +187,11 @@ class Driver:
     async def _save(self) -> None:
         await asyncio.to_thread(self.folder.save, msgspec.json.encode(self.stored))
 
-    async def _unpack(self) -> None:
-        def check() -> None:
-            if self._is_closed.is_set() or self.stored.reason:
-                raise MachineFailure("it has been stopped")
+    def _check(self) -> None:
+        if self._is_closed.is_set() or self.stored.reason:
+            raise MachineFailure("it has been stopped")
 
+    async def _unpack(self) -> None:
         if (files := self._files) is None:
             self.end("its order has not arrived", may_clean_up=False)
             return
@@ -199,14 +200,21 @@ class Driver:
             return
         await self._wait_for_room(files.folder.size)
         try:
-            check()
-            await asyncio.to_thread(self.folder.unpack, files, self.stored.call, check)
+            self._check()
+            await asyncio.to_thread(self.folder.unpack, files, self.stored.call, self._check)
         except MachineFailure:
-            self.end("the machine has lost its sent files", may_clean_up=False)
+            self.end(FILES_LOST, may_clean_up=False)
             return
-        self._files = None
         self.stored.is_unpacked = True
         self.stored.size = files.folder.size
+
+    def _reset(self) -> None:
+        """Give the project its submitted state again. This blocks, and may raise `MachineFailure`."""
+        stored = self.stored
+        if lacking := self.folder.set_aside(stored.starts, stored.size_max):
+            files = self._files or FolderSource(EMPTY_FOLDER, {})
+            if self.folder.place(files, stored.call, lacking.__contains__, self._check).keys() != lacking:
+                raise MachineFailure(FILES_LOST)
 
     async def _start_once(self) -> None:
         """Run the script from its top. Afterwards it has a reason or an exit code, or may start again."""
@@ -216,6 +224,11 @@ class Driver:
         recent = [each for each in stored.start_times if abs(now - each) < STARTS_SECONDS]
         if len(recent) >= STARTS_MAX:
             self.end(f"{INTERRUPTED}: check whether it overloads the machine", may_clean_up=False)
+        if stored.starts and not (self._must_end() or dict(stored.call.env).get(terms.KEEP_VARIABLE)):
+            try:
+                await asyncio.to_thread(self._reset)
+            except MachineFailure:
+                self.end(FILES_LOST, may_clean_up=False)
         if self._must_end():
             return
         stored.starts += 1
@@ -285,7 +298,11 @@ class Driver:
     def _on_size(self, size: int) -> None:
         """Note the jail's bytes on the disk, and end it if they are too many. Runs in the jail's thread."""
         self.stored.size = size
-        if size > self.stored.size_max:
+        if size > self.stored.size_max and self._dropped_starts < self.stored.starts - 1:
+            # The files of an interrupted start must not end a script that would fit without them.
+            self._dropped_starts += 1
+            self.folder.drop_interrupted(self._dropped_starts)
+        elif size > self.stored.size_max:
             raise LimitReached(Status.OUTPUT_LIMIT, f"it wrote more than {self._share()}")
 
     async def _watch(self, run: Run) -> None:

@@ -16,6 +16,10 @@ COMMAND: Final = ("python3", "-m", MODULE, "run")
 """A driver's order has this before the script's whole command. The host chooses the interpreter."""
 KEY_VARIABLE: Final = "NORIA_DRIVER_KEY"
 """Holds the driver's secret key in hex. The wrapper removes it before the script starts."""
+KEEP_VARIABLE: Final = "NORIA_DRIVER_KEEPS_FILES"
+"""Unless it is empty, a restart leaves the script's files as they are."""
+PROJECT_VARIABLE: Final = "NORIA_DRIVER_PROJECT"
+"""Holds the project's path in the jail, from the second start on."""
 
 JAIL_FOLDER: Final = "/.driver"
 JAIL_KEPT: Final = f"{JAIL_FOLDER}/kept"
@@ -36,6 +40,12 @@ KEPT: Final = "kept"
 PROJECT: Final = "project"
 HOME: Final = "home"
 LOG: Final = "log"
+INTERRUPTED: Final = "noria-interrupted-"
+"""With the number of a start, this names a folder in `HOME`. It has what that start wrote to `PROJECT` and
+`HOME`, below these names."""
+HOME_PREFIX: Final = ".noria-home/"
+"""The files in the script's home folder return below this name, except its hidden ones: those are its wallet
+and the caches of libraries. The name is hidden itself, so that they stay out of the owner's project."""
 SIGNALS: Final = "signals"
 """Lies beside `KEPT`. The node creates the file `INTERRUPT` in it to ask the wrapper for Ctrl-C."""
 INTERRUPT: Final = "interrupt"

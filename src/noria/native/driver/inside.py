@@ -31,6 +31,10 @@ SIGNALLED: Final = 128
 """Like a shell, the wrapper adds this to the signal that has ended the script."""
 NOT_FOUND: Final = 127
 IMPORT_VARIABLES: Final = ("PYTHONHOME", "PYTHONPATH", "PYTHONPLATLIBDIR")
+SET_ASIDE: Final = (
+    "it has the submitted files again. Those that it had written are set aside in ~/{}, which `collect` "
+    "fetches. If it continues from a checkpoint of its own, submit it with --keep-files"
+)
 
 
 def say(text: str) -> None:
@@ -108,6 +112,9 @@ def main(project: str, starts: str, *command: str) -> int:
     _move_in(project)
     if int(starts) > 1:
         say("the machine has interrupted the script, so it starts again from the top")
+        os.environ[terms.PROJECT_VARIABLE] = project
+        if (aside := Path.home() / f"{terms.INTERRUPTED}{int(starts) - 1}").exists():
+            say(SET_ASIDE.format(aside.name))
     try:
         _enter()
     except Error as error:

@@ -198,6 +198,19 @@ class PresentFiles:
         return found
 
 
+def state_at(path: Path) -> bytes:
+    """Return the `PresentFiles.state` of any path, also outside the project."""
+    if not os.path.lexists(path):
+        return ABSENT
+    status = path.lstat()
+    target = os.fsencode(path.readlink()) if path.is_symlink() else b""
+    shape = _shape_of(PathFact(status.st_mode, status.st_size, 0, b"", target=target))
+    if not (stat.S_ISREG(status.st_mode) and status.st_size):
+        return shape
+    with borrowed_file(path) as file:
+        return shape + blake3(b"".join(map(blob_id, iter(lambda: file.read(CHUNK_BYTES), b""))))
+
+
 def version_of_entry(entry: Entry) -> bytes:
     """Return the version under which a call sees a file of its unit's folder."""
     return blob_id(b"".join(entry.chunks))

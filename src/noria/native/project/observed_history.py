@@ -24,12 +24,13 @@ from typing import Final, NamedTuple, TypeAlias
 import msgspec
 
 from noria.client.files.delivery.transaction import finish_interrupted
+from noria.client.resume.interrupted import bring_back_edited
 from noria.client.resume.stored import pack, unpack
 from noria.client.resume.tables import Change
 from noria.jail.protocol.project import ProjectReport
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.project.disk import ProjectDisk
-from noria.native.project.observations import ABSENT, PresentFiles, SeenPath
+from noria.native.project.observations import ABSENT, PresentFiles, SeenPath, state_at
 from noria.primitives.disk.databases import SharedDatabase
 from noria.primitives.hashes import blake3
 from noria.primitives.voice import Once
@@ -113,7 +114,7 @@ class _Lineage:
     """A summary of one name's edits, so that a check need not visit each row of a table.
 
     `unbroken_since` is the first edit after which nobody else has changed it, and `rows` counts the lines
-    that calls have added from then on.
+    that calls have added from then on. `steps` has the states that edits have made of each state.
     """
 
     original: bytes
@@ -122,6 +123,7 @@ class _Lineage:
     unbroken_since: int = 0
     is_table: bool = False
     rows: Counter[bytes] = field(default_factory=Counter)
+    steps: dict[bytes, list[bytes]] = field(default_factory=dict)
     changes: dict[tuple[int, ...], _Period] = field(default_factory=dict)
     replacements: dict[tuple[int, ...], _Period] = field(default_factory=dict)
 
@@ -280,6 +282,8 @@ class ProjectHistory:
         return blake3(b"\0".join(sorted(names))), blake3(b"\0".join(sorted(unedited)))
 
     def _holds(self, found: ObservedAttempt, began: int) -> bool:
+        for name in self._lineages.keys() & found.edits.keys():
+            bring_back_edited(Path(self.files.real(name)), self._lineages[name].steps, state_at)
         query = "select value from project_observations where seed = ? and kind = 'checkpoint'"
         attempts = [unpack(value, ObservedAttempt) for (value,) in self._database.query(query, found.seed)]
         for each in (found, *attempts):
@@ -381,6 +385,7 @@ class ProjectHistory:
             lineage.unbroken_since = edit.clock
             lineage.rows = Counter()
         lineage.state, lineage.clock = edit.after, edit.clock
+        lineage.steps.setdefault(edit.before, []).append(edit.after or ABSENT)
         lineage.is_table |= edit.is_append
         lineage.rows.update(edit.rows)
         folder, _, name = edit.name.rpartition(b"/")

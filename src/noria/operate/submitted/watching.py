@@ -46,7 +46,7 @@ def state_words(record: ScriptRecord, state: ScriptState | None) -> str:
         return "is not there: its machine has deleted or lost it"
     words = _phase_words(record, state)
     if state.starts > 1:
-        words += f" (it has started {state.starts:,} times, so files to which it appends may have rows twice)"
+        words += f" (it has started {state.starts:,} times)"
     return words
 
 
