@@ -109,6 +109,21 @@ def test_a_zone_has_its_history_and_the_option_env_replaces_it(executor, move_to
         assert other.submit(datetime.datetime.fromtimestamp, 0).result().hour == 9
 
 
+def written_file_times(path):
+    path.write_text("new")
+    found = [path.stat().st_mtime, next(os.scandir()).stat().st_mtime_ns / 1e9]
+    os.utime(path, (SUMMER, SUMMER))
+    assert path.stat().st_mtime == SUMMER
+    return found
+
+
+@pytest.mark.filterwarnings("ignore:.*the times of your files")
+def test_a_file_that_a_call_has_written_is_new(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with LocalExecutor(1, runtime=python_runtime(), output="out", allow=["SandboxWarning"]) as made:
+        assert_present(lambda: made.submit(lambda: written_file_times(Path("new"))).result())
+
+
 def test_seeds_from_the_clock_differ_between_calls(executor):
     assert len(set(executor.map(lambda _: time.time_ns(), range(6), chunksize=2))) == 6
     assert len(set(executor.map(lambda _: os.getpid(), range(3), chunksize=1))) == 3

@@ -17,7 +17,7 @@ FILES = {
     "node/programs/pinned/scene.bin": "953a6aead3cb6296",
     "oracle/extract.z": "c699d4bb796c9562",
     "work/pool_guest.py": "eeee4f15e46aaa7c",
-    "work/carried/clock_guest.z": "af31dec82ddb5d99",
+    "work/carried/clock_guest.z": "73fcfd4796b459d3",
     "work/carried/script_guest.z": "4ec46d488e35d459",
     "work/carried/script_results_guest.z": "4770f0ece32c86ed",
     "work/carried/state_guest.py": "e0e1064ff5e52cdd",

@@ -81,7 +81,8 @@ def test_it_cannot_reach_the_machine(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         text = REACHING.replace("SECRET", repr(str(secret))).replace("ADDRESS", repr(listener.getsockname()))
         path = script(tmp_path, text)
-        outcomes = [json.loads(noria("run", path).stdout) for _ in range(2)]
+        allowed = ("--allow", "FileNotSent", "--allow", "SandboxWarning")
+        outcomes = [json.loads(noria("run", path, *allowed).stdout) for _ in range(2)]
     assert outcomes[0][:-1] == outcomes[1][:-1]
     opened, listed, connected, variables, now = outcomes[0]
     assert "mine" not in opened

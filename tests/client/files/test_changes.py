@@ -29,8 +29,6 @@ from tests.native.fake_miners import Miner, call_of, native_job
 from tests.native.jails import require_jail
 from tests.native.virtual_jobs import virtual
 
-pytestmark = pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")
-
 A = Path("data/a.txt")
 
 

@@ -179,7 +179,6 @@ def make(request):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")
 def test_a_call_answers_as_in_this_process_also_after_the_project_has_moved(make, project, monkeypatch):
     for folder in ("patients", "../raw/patients"):
         write(f"{folder}/s1/x.csv")

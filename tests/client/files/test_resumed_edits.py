@@ -12,7 +12,7 @@ from noria.client.resume.program import current_script_run
 from noria.client.resume.record import ResultRecord
 from tests.client.files.differential import named
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")]
+pytestmark = pytest.mark.long
 
 SANDBOX = partial(LocalExecutor, 1)
 A = Path("data/a.txt")

@@ -25,7 +25,7 @@ from tests.cli.command import noria
 from tests.client.network_world import executor, world
 from tests.native.jails import require_jail
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")]
+pytestmark = pytest.mark.long
 
 SANDBOX = partial(LocalExecutor, 1)
 TABLE = Path("data/a.txt")

@@ -13,8 +13,6 @@ from tests.client.files.differential import named
 from tests.client.files.forged import answer, deliver, executor_files, line, state
 from tests.native.jails import require_jail
 
-pytestmark = pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")
-
 
 def create(*names, text=""):
     for name in names:

@@ -4,6 +4,7 @@ Units carry this module in compiled form, and get the bytecode of `local_time` a
 The oracle's records hold all three, so a change needs a new version of their format.
 """
 
+import gc
 import marshal
 import os
 import sys
@@ -14,6 +15,8 @@ from typing import Any
 
 EPOCH_NS = 1_767_225_600_000_000_000
 """The first time on the sandbox's own clock."""
+FILE_AGE_NS = 200_000_000_000_000
+"""The sandbox gives its files times within this span of `EPOCH_NS`. Any other time is the call's choice."""
 PROCESS_IDS = 4_000_000
 TYPE_FLAGS, TYPE_NEW = 21, 39
 """The positions of ``tp_flags`` and ``tp_new`` in a class, in 32-bit words."""
@@ -46,6 +49,7 @@ def _install(start: int, zone: str, rules: bytes) -> None:
     local_time = _load("local_time")
     own = time.time_ns
     shift = start - EPOCH_NS
+    _shift_files(shift)
     local_time.install()
     local_time.replace_clocks(lambda: own() + shift, ["time"])
     # Programs mix the process id into seeds from the clock. Each unit is a new process, as on Linux.
@@ -58,6 +62,24 @@ def _install(start: int, zone: str, rules: bytes) -> None:
         _patch_sqlite("_sqlite3", "sqlite3", "sqlite3.dbapi2")
     else:
         sys.meta_path.insert(0, _SqliteImport)
+
+
+def _shift_files(shift: int) -> None:
+    """Move the times of files with the clock, so that a file which the call has just written is new."""
+    (attributes,) = gc.get_referents(vars(os.stat_result))
+
+    def shifted(own: Any, second: int) -> property:
+        def read(status: Any) -> Any:
+            found = own.__get__(status)
+            if found is None or abs(found * (10**9 // second) - EPOCH_NS) > FILE_AGE_NS:
+                return found
+            return found + (shift / 1e9 if second == 1 else shift)
+
+        return property(read)
+
+    for name in ("st_atime", "st_mtime", "st_ctime"):
+        attributes[name] = shifted(attributes[name], 1)
+        attributes[f"{name}_ns"] = shifted(attributes[f"{name}_ns"], 10**9)
 
 
 def _load(name: str) -> Any:
