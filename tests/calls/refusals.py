@@ -10,7 +10,7 @@ VALUE_IN_HELPER = "defaultdict|registry|method|dispatch|argv_early|argparse_late
 NO_COPY = "(connection/|generator/(?!assignment))"
 CHANGED = "(mutation|between_calls|patch|edited)"
 EVERYWHERE = {
-    "/(numpy_)?random/.*/(map|chunksize|joblib)/": "several calls would draw the same numbers",
+    "/(numpy_)?random/(?!.*/(submit|dask)/no_path/)": "several calls would draw the same numbers",
     "/environment_(late|computed)/(assignment|between_calls)/": "only env= sends variables",
 }
 REFUSALS = {

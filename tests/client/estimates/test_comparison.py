@@ -149,7 +149,6 @@ def test_an_estimate_compares_if_asked(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:hash")
 def test_a_comparison_finds_state_that_only_the_calls_of_one_chunk_share() -> None:
     cache: dict[object, int] = {}
 
@@ -157,7 +156,7 @@ def test_a_comparison_finds_state_that_only_the_calls_of_one_chunk_share() -> No
         # These keys are equal only where hashes have 32 bits.
         return cache.setdefault(number.__hash__(), number)
 
-    with LocalExecutor(1, runtime=python_runtime(), progress=False) as executor:
+    with LocalExecutor(1, runtime=python_runtime(), progress=False, allow=["SandboxWarning"]) as executor:
         found = executor.estimate(cached, [1, 2**31], compare=True)
     assert f"argument {2**31}: {2**31} here, 1 in the sandbox (in a chunk)" in str(found)
 

@@ -1,4 +1,4 @@
-"""Code whose result may differ in the sandbox causes a warning, and other code does not."""
+"""Code whose result may differ in the sandbox is refused or causes a warning, and other code passes."""
 
 import array
 import hashlib
@@ -36,8 +36,8 @@ def harmless(digests):
         lambda key: eval(FORMULA),
     ],
 )
-def test_a_function_that_gets_hash_indirectly_causes_a_warning(function):
-    with pytest.warns(SandboxWarning, match=r"hash\(\) has 32 bits"):
+def test_a_function_that_gets_hash_indirectly_is_refused(function):
+    with pytest.raises(SandboxWarning, match=r"hash\(\) has 32 bits"):
         capture(function)
 
 
@@ -47,8 +47,8 @@ def test_hash_methods_and_variables_are_quiet(recwarn):
 
 
 @pytest.mark.parametrize("function", [eval, lambda text: eval(text)])
-def test_hash_in_an_evaluated_argument_causes_a_warning(function):
-    with pytest.warns(SandboxWarning, match=r"hash\(\) has 32 bits"):
+def test_hash_in_an_evaluated_argument_is_refused(function):
+    with pytest.raises(SandboxWarning, match=r"hash\(\) has 32 bits"):
         capture(function).call(("hash(0.5)",))
 
 
@@ -83,8 +83,8 @@ def digest_of_order(values):
         lambda data: np.frombuffer(data, dtype=np.intp),
     ],
 )
-def test_the_size_of_positions_causes_a_warning(function):
-    with pytest.warns(SandboxWarning, match="their size and bytes"):
+def test_the_size_of_positions_is_refused(function):
+    with pytest.raises(SandboxWarning, match="their size and bytes"):
         capture(function)
 
 

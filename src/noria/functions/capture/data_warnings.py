@@ -1,4 +1,4 @@
-"""Warn of a call whose data, together with its code, may give another result in the sandbox."""
+"""Refuse or warn of a call whose data, together with its code, may give another result in the sandbox."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         and id(hash) in walk.numbers
         and (walk is function or id(hash) not in function.numbers)
     ):
-        Risk.HASH.warn(name)
+        Risk.HASH.check(name, walk.options.setup.allowed)
     values = (step[-1] for step in walk.steps if step[0] in (container.GLOBAL, container.FILL))
     if any(map(has_hash, (data, *values))) and (
         is_interpreter
@@ -43,6 +43,6 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         or id(exec) in walk.numbers
         or any(each in source.uses.names for source in sources() for each in EVALUATORS)
     ):
-        Risk.HASH.warn(name)
+        Risk.HASH.check(name, walk.options.setup.allowed)
     if any(map(has_other_order, walk.seen.sets)) and any(orders_data(source.text) for source in sources()):
         Risk.SET_ORDER.warn(name)

@@ -93,7 +93,7 @@ def bind_dependencies(
     # Noria's helpers have several namespaces, and all but the first get a number after their name.
     is_helper = names.get("__name__") == "noria_calls"
     for risk in extract.uses.risks if is_own and not is_helper else ():
-        risk.warn(needed_by)
+        risk.check(needed_by, graph.options.setup.allowed)
     called = [
         name
         for name in extract.uses.formula_calls

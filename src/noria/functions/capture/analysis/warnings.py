@@ -1,4 +1,4 @@
-"""Warn of source code whose result may differ in the sandbox, before any work is paid for."""
+"""Find source code whose result may differ in the sandbox, before any work is paid for."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Final
 
 from noria.functions.results.notices import SandboxWarning
+from noria.primitives.differences import Allowed
 from noria.primitives.voice import warn
 
 SEEDERS: Final = frozenset(
@@ -50,6 +51,10 @@ class Risk(Enum):
     def warn(self, user: str) -> None:
         """Warn that the function or file `user` has this risk."""
         warn(f"{self.value} [used by {user}]", SandboxWarning)
+
+    def check(self, user: str, allowed: Allowed) -> None:
+        """Refuse the function `user`, whose result would have this difference, unless that is allowed."""
+        allowed.check(SandboxWarning, f"{self.value} [used by {user}]")
 
 
 def risks_of(tree: ast.AST) -> tuple[Risk, ...]:
