@@ -32,7 +32,7 @@ from noria.client.files.errors import ChangesHeldBack, FileNotSent, FileNotWritt
 from noria.client.files.inputs.withheld import IGNORE_FILE
 from noria.client.files.output import Streamed
 from noria.client.files.outside import script_name
-from noria.client.files.places import saved_paths, versions_in
+from noria.client.files.places import paths_of, saved_paths, versions_in
 from noria.client.files.turns import CallLine, CallTurn
 from noria.client.files.unit_files import UnitFiles
 from noria.jail.folder import ESCAPED
@@ -54,7 +54,7 @@ from noria.primitives.system.descriptors import close_parked
 from noria.primitives.voice import Once, warn
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.errors import MalformedResult
-from noria.work.files.manifest import EMPTY_FOLDER, Entry
+from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
 
@@ -107,16 +107,20 @@ class ProjectReturn:
         # All jobs of a workflow share one function, and a clash of two says nothing about the others.
         return ProjectTurn(self, object() if self.is_workflow else function, files)
 
-    def missed(self, report: ProjectReport) -> str:
-        """Describe the first file that a call has missed, unless the user allows that."""
+    def missed(self, report: ProjectReport, sent: Folder = EMPTY_FOLDER) -> str:
+        """Describe the first file that a call with the folder `sent` has missed, unless that is allowed."""
         if FileNotSent.__name__ in self.files.allowed:
             return ""
-        return next(self.source.missed(report, self._is_result), "")
+        return next(self.source.missed(report, partial(self._is_exempt, sent)), "")
 
-    def _is_result(self, path: str) -> bool:
+    def _is_exempt(self, sent: Folder, path: str) -> bool:
+        """Return whether a path is a result of the calls, or a link whose target was sent in its place."""
+        name = os.path.relpath(path, self.base)
         output, places = self.files.output, self.files.places
         is_output = output is not None and Path(path).is_relative_to(output.path)
-        return is_output or (places is not None and places.covers(os.path.relpath(path, self.base)))
+        if is_output or (places is not None and places.covers(name)):
+            return True
+        return os.path.islink(path) and name in paths_of(sent)  # noqa: PTH114
 
     def close(self) -> None:
         """Drop old backups, and the descriptors that no lock of the script needs any more."""
@@ -180,7 +184,7 @@ class ProjectTurn(CallTurn):
         self.report, self._files, self._plan, self._error = ProjectReport(), {}, None, None
         try:
             self.report = report = report_in(result.files)
-            self._missed = self.project.missed(report)
+            self._missed = self.project.missed(report, self.sent)
             if self._missed and has_failed:
                 warn(self._missed, FileNotSent, may_raise=False)
             has_failed |= bool(self._missed)

@@ -243,9 +243,9 @@ class ProjectSource:
                     reading.files.add(hash(path))
 
     def missed(
-        self, report: ProjectReport, is_result: Callable[[str], bool] = lambda _: False
+        self, report: ProjectReport, is_exempt: Callable[[str], bool] = lambda _: False
     ) -> Iterator[str]:
-        """Describe what a call has missed, although it exists here and is no result of the calls."""
+        """Describe what a call has missed, although it exists here."""
         for path in filter(is_normal, map(os.fsdecode, report.refused[:NOTICES_MAX])):
             if (root := self.disk.root_of(path)) and os.path.lexists(self.disk.real(path)):
                 steps = [*map(str, reversed(Path(path).parents)), path]
@@ -262,7 +262,7 @@ class ProjectSource:
             ):
                 continue
             if problem := self._problem_of(path, found):
-                yield from () if is_result(path) else (problem,)
+                yield from () if is_exempt(path) else (problem,)
             elif self.disk.root_of(path) is not None and len(self._harmless) < HARMLESS_MAX:
                 self._harmless.add(topic)
 
