@@ -250,7 +250,7 @@ VARIABLE_WRITERS: Final = frozenset({"os.environ", "os.putenv", "dotenv.load_dot
 PROCESS_LEVEL_NAMES: Final = frozenset(
     {"os", "sys", "logging", "warnings", "atexit", "signal", "gc", "faulthandler", "multiprocessing"}
     | {"threading", "asyncio", "socket", "tempfile", "matplotlib.use", "dask", "distributed", "joblib"}
-    | {"tqdm", "IPython", "dotenv"}
+    | {"tqdm", "IPython", "dotenv", "loguru"}
 )
 """Libraries whose setters affect the process and not its results, or that the executors deal with themselves.
 """
