@@ -130,7 +130,7 @@ class PreparedFunction:
     @property
     def objects(self) -> list[object]:
         """The objects that are sent with the function."""
-        return self._captured.objects
+        return self._sent.objects
 
     def freeze(self) -> None:
         """Fix the random stream and the data of a call whose arguments, and so its runtime, come later."""
@@ -225,7 +225,7 @@ class PreparedFunction:
         values = (*positional, *named.values())
         # This argument replaces the generator inside a returned distribution.
         states = (
-            generator_states(self.objects) - generator_states(self._in_globals, 0)
+            generator_states(self._captured.objects) - generator_states(self._in_globals, 0)
             if self._generators and "random_state" in named
             else self._generators
         )

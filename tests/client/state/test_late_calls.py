@@ -7,11 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 
 import joblib
+import numpy as np
 import pytest
 
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor, NativeExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
+from noria.client.maps.item_copies import BYTES_MAX, copied_items
 from noria.client.runtime_choice import RuntimeChoice
 from noria.functions.capture.state.callers import in_this_context
 from noria.functions.captured import capture
@@ -133,6 +135,37 @@ def test_a_resumed_map_reuses_the_results_of_other_items(value, load, tmp_path, 
     with LocalExecutor(1, resume=tmp_path / "saved") as executor:
         again = executor.submit(study.call, study.Box(1))
     assert (again.is_reused, again.result()) == (True, study.Box(1).read())
+
+
+RECORDS = """
+import dataclasses
+@dataclasses.dataclass
+class Run:
+    rates: list
+SHARED = [1]
+def first(item): return item["run"].rates[0], item["run"].rates is item["rates"]
+def is_shared(item): return item is SHARED
+"""
+
+
+def test_a_map_has_its_items_as_they_were(executor, load):
+    study = load(RECORDS)
+    rates = [1]
+    items = [{"run": study.Run(rates), "rates": rates} for _ in range(12)]
+    results = executor.map(study.first, items, chunksize=1)
+    rates[0] = 5
+    assert list(results) == [(1, True)] * 12
+
+
+def test_only_plain_and_small_items_are_copied(load, sandbox):
+    array = np.ones((2, 3), order="F")
+    [(copy, again)] = copied_items([(array, array)], list)
+    array[0] = 5
+    assert (copy.sum(), copy.flags.f_contiguous, copy is again) == (6, True, True)
+    for other in {"a"}, sys, np.zeros(BYTES_MAX + 1, "u1"):
+        assert copied_items([([], other), (array,)], list)[1][0] is array
+    study = load(RECORDS)
+    assert list(sandbox.map(study.is_shared, [study.SHARED, [1]])) == [True, False]
 
 
 def test_the_code_of_items_reads_the_real_time(sandbox, load):

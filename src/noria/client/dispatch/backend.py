@@ -91,6 +91,8 @@ class MapPlan:
         Without a ``chunksize``: learns from a unit that has ended, given its number of calls and its future.
     last_size
         Without a ``chunksize``: returns the fewest calls for each part of a chunk that has stopped early.
+    held
+        Returns the objects that are sent with the function, if the items can refer to them.
     """
 
     start: Callable[[MapUnit], Future[Any]]
@@ -98,6 +100,7 @@ class MapPlan:
     size: Callable[[], int] = lambda: 1
     note: Callable[[int, Any], None] = lambda _calls, _future: None
     last_size: Callable[[], int] = lambda: 1
+    held: Callable[[], list[object]] = list
 
 
 class ExecutorBackend(Protocol[F_co]):

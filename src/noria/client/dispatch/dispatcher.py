@@ -17,6 +17,7 @@ from noria.client.files.unit_files import UnitFiles
 from noria.client.logs.standard_output import ScriptOutput, UnitPrints
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, equal_ranges
+from noria.client.maps.item_copies import copied_items
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
 from noria.client.notebook.futures import ShownFuture
@@ -137,21 +138,28 @@ class CallDispatcher(Generic[F]):
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
         is_lazy = buffersize is not None
         items = zip(*iterables, strict=False) if is_lazy else partial(read_all, fn, iterables)
-        ready = self.prepare_map(fn, items, chunksize)
+        ready = self.prepare_map(fn, items, chunksize, copies=self.calls.run is None)
         window = buffersize or ready.window
         start = partial(self.calls.map, ready.start, ready.groups, window, timeout, on_run=self._track_map)
         return start(is_lazy=is_lazy, is_chunked=chunksize != 1)
 
     def prepare_map(
-        self, fn: Callable[..., Any], items: ReadItems | Iterator[tuple[Any, ...]], chunksize: int | None
+        self,
+        fn: Callable[..., Any],
+        items: ReadItems | Iterator[tuple[Any, ...]],
+        chunksize: int | None,
+        *,
+        copies: bool = False,
     ) -> PreparedMap:
         """Copy a map's function and group its calls, but start none.
 
         `items` is a function that lists the arguments of all calls, or an iterator that the groups consume.
+        `copies` asks for a copy of the listed items. A resumed map has its own check of them, and its keys
+        must be those of the originals.
         """
         read_items: ReadItems = list if isinstance(items, Iterator) else cache(items)
         plan = self._plan_map(fn, read_items, chunksize)
-        known = read_items()
+        known = copied_items(read_items(), plan.held) if copies else read_items()
         files = MapFiles(self.files, fn, kind_of(fn), items if isinstance(items, Iterator) else known)
 
         submission = self.calls.next_submission()

@@ -142,7 +142,7 @@ class LocalBackend:
             label = chunk_label(function.name, unit.calls, unit.first)
             return self.start_call(function, call, unit.files, label=label, is_bounded=True)
 
-        return MapPlan(start, WINDOW_PER_WORKER * self._workers)
+        return MapPlan(start, WINDOW_PER_WORKER * self._workers, held=lambda: function.objects)
 
     def start_call(
         self,

@@ -135,7 +135,7 @@ class NetworkBackend:
         meter = InputMeter(self._job.thread.count_workers)
         if chunksize is not None:
             start = partial(self._start_fixed, function, chunksize, meter)
-            return MapPlan(start, lambda: meter.window(widen(WINDOW)))
+            return MapPlan(start, lambda: meter.window(widen(WINDOW)), held=lambda: function.objects)
         sizer = self._sizer(function, items)
         return MapPlan(
             partial(self._start_automatic, function, sizer, meter),
@@ -144,6 +144,7 @@ class NetworkBackend:
             partial(self._note, function.name, sizer),
             # The number of a chunk's parts would depend on the miners' timing, so the lot allows only one.
             lambda: CHUNK_MAX if self._job.thread.is_lot else sizer.last_size(),
+            lambda: function.objects,
         )
 
     def _sizer(self, function: PreparedFunction, items: Items) -> ChunkSizer:
