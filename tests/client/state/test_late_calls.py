@@ -209,7 +209,7 @@ on_both_tiers = pytest.mark.parametrize(
 )
 
 
-def test_a_named_global_that_can_no_longer_be_sent_is_kept_or_warns(executor, load):
+def test_a_named_global_that_can_no_longer_be_sent_is_kept_or_fails(executor, load):
     text = """
     import models
     def call(name):
@@ -222,7 +222,7 @@ def test_a_named_global_that_can_no_longer_be_sent_is_kept_or_warns(executor, lo
     if isinstance(executor, NativeExecutor):
         assert list(results) == [1, 1, 1]
         return
-    with pytest.warns(SandboxWarning, match="models.RATE cannot be sent"):
+    with pytest.raises(SandboxWarning, match="RATE cannot be sent"):
         list(results)
 
 
@@ -235,7 +235,6 @@ def test_a_change_before_a_lazy_item_names_the_global_warns(load):
     "lookup",
     ["getattr(models, 'OPTIONAL'.lower())()", "lookup()"],
 )
-@pytest.mark.filterwarnings("ignore:models.LATER cannot be sent")
 def test_a_global_that_appears_during_a_map_stays_absent(lookup, executor, load):
     study = load(f"{OR_DEFAULT}def call(_): return {lookup}", {"models.py": MODELS})
     results = executor.map(study.call, range(3), buffersize=1)

@@ -96,6 +96,8 @@ class UnsentState:
     """The call's libraries that have another version in the sandbox."""
     whole_packages: Collection[str] = ()
     """The packages of ``packages=`` and their requirements, except the user's own."""
+    present: Mapping[str, Collection[str]] = field(default_factory=dict)
+    """The globals that each searched module had at the function's copy. No call can miss a later one."""
 
     def listener(self, allowed: Allowed) -> Callable[[str], None]:
         """Return a function that fails a unit for the misses in its notices, if the script has them."""
@@ -189,7 +191,11 @@ class UnsentState:
             yield from ((module, text) for module in sorted(self.searched))
 
     def _refusal(self, module: str, name: str) -> CannotTravel | None:
-        if name.startswith("__") or name not in _names(module):
+        if (
+            name.startswith("__")
+            or name not in _names(module)
+            or name not in self.present.get(module, [name])
+        ):
             return None
         is_sent = any(module in modules for _, modules, _ in self.walks)
         if not is_sent or any((module, name) in bound for bound, _, _ in self.walks):

@@ -226,6 +226,7 @@ def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> Un
         },
         {name: file for walk in walks for file, name in walk.cells.items()},
         {name for walk in walks for name in science_packages().keys() & walk.module_steps.keys()},
+        present=function.present,
         whole_packages=function.options.bundled - function.guest.own,
         versions=function.versions.union(*(walk.versions for walk in arguments)),
     )
