@@ -14,7 +14,7 @@ from noria.jail.protocol.hints import LINK_VARIABLE
 from noria.market.call_usage import without_usage
 from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
-from tests.work.test_logs import check_clipped
+from tests.work.clipped_logs import check_clipped
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20

@@ -7,25 +7,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria import LocalExecutor, NativeExecutor, UnitFailed, _core
-from noria.work.units.logs import CUT, GAP, LOG_BYTES_MAX, LogBuffer, clip, gap_bytes, marked
+from noria.work.units.logs import CUT, LOG_BYTES_MAX, LogBuffer, clip, marked
 from noria.work.workers import UnitFuture
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
+from tests.work.clipped_logs import check_clipped, rows
 from tests.work.modules import ECHO, READ, command, write
-
-
-def check_clipped(log, whole, *, is_between_lines=True):
-    """Check that a log is the whole one, except for one gap of the stated size."""
-    (gap,) = GAP.finditer(log)
-    start, end = log[: gap.start()], log[gap.end() :]
-    assert (start, end) == (whole[: len(start)], whole[len(start) + gap_bytes(gap) :])
-    assert min(len(start), len(end)) > len(log) // 3
-    assert start.endswith(b"\n") == gap[0].endswith(b"\n") == is_between_lines
-    assert whole[: -len(end)].endswith(b"\n") == is_between_lines
-
-
-def rows(count):
-    return b"".join(b"row %d\n" % number for number in range(count))
 
 
 @pytest.mark.parametrize("piece_bytes", [1000, 70_000, 1 << 20])

@@ -26,8 +26,8 @@ from tests.cli.command import file_with, noria, noria_here
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
 from tests.pages.journals import result_of, writer_for
+from tests.work.clipped_logs import check_clipped, rows
 from tests.work.modules import ECHO
-from tests.work.test_logs import check_clipped, rows
 
 
 @pytest.fixture

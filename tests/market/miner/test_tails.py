@@ -14,8 +14,8 @@ from noria.primitives.addresses import checksum_address
 from tests.market.miner.fake_chain import BOSS, PRICE
 from tests.market.miner.world import STRANGER, Requester, a_miner, declined
 from tests.native.miner_world import call, world  # noqa: F401
+from tests.work.clipped_logs import check_clipped, rows
 from tests.work.modules import READ, command, place, write
-from tests.work.test_logs import check_clipped, rows
 
 ENDLESS = command(READ + write(2) + b"\x03\x40\x0c\0\x0b")
 CHATTY = command(READ + write(2) * 3)
