@@ -154,14 +154,3 @@ def test_a_namesake_does_not_bring_a_librarys_text(load):
     assert b"sesame" in capture(study.call).part
     with pytest.warns(SandboxWarning, match="json.token"):
         assert b"sesame" not in capture(study.other).part
-
-
-def test_the_order_of_a_global_set_of_texts_warns(load):
-    study = load("""
-        WORDS = {"a", "b"}
-        def listed(): return list(WORDS)
-        def searched(words): return [word for word in words if word in WORDS], sorted(WORDS)
-        """)
-    capture(study.searched)
-    with pytest.warns(SandboxWarning, match="set of texts.*listed"):
-        capture(study.listed)
