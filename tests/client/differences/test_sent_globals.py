@@ -11,7 +11,7 @@ import pytest
 from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
-from noria import LocalExecutor, NativeExecutor, RepeatedRandomNumbers
+from noria import LocalExecutor, NativeExecutor, Pool, RepeatedRandomNumbers
 from tests.native.jails import require_jail
 
 DICE = random.Random(1)
@@ -157,3 +157,5 @@ def test_a_set_with_an_order_is_returned_and_copied_as_a_plain_one(executor):
     with parallel_config(backend="noria", executor=executor):
         found, listed = Parallel(batch_size=1)([delayed(copies)(), delayed(numbered)(0)])
     assert (found, list(map(type, found)), listed) == (copies(), list(map(type, copies())), numbered(0))
+    with Pool(executor=executor) as pool:
+        assert list(map(type, pool.apply(copies))) == list(map(type, copies()))

@@ -244,7 +244,8 @@ def test_the_loop_refuses_a_change_to_a_mapped_argument(programs, tmp_path):
 
 
 def test_an_argument_that_names_a_type_affects_only_its_own_call(programs):
-    prepared = prepare(lambda kind: (np.full(1, 70_000, kind) ** 2).tolist(), SCIENCE)
+    setup = call_setup(None, None, (), allow=["SandboxWarning"])
+    prepared = prepare(lambda kind: (np.full(1, 70_000, kind) ** 2).tolist(), SCIENCE, setup)
     arguments = programs(SCIENCE), prepared, [("intp",), ("i4",), ("i8",)] * 2
     assert observe(grouped, *arguments) == observe(singly, *arguments)
 

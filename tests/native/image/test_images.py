@@ -354,10 +354,8 @@ def test_changes_to_libraries_arrive_or_are_named(script):
         with unittest.mock.patch("statistics.mean", lambda values: 7):
             assert run(mean) == 7
         assert run(mean) == 2
-        WORDS = {"a", "b"}
-        assert run(lambda: sorted(list(WORDS))) == ["a", "b"]
-        with pytest.warns(SandboxWarning, match="sorted.WORDS"):
-            run(lambda: list(WORDS))
+        WORDS = set("abcdefgh")
+        assert run(lambda: list(WORDS)) == list(WORDS)
         mimetypes.add_type("text/late", ".late")
         with pytest.warns(SandboxWarning, match=r"add_type.*script\\.py.*initializer="):
             run(lambda: mimetypes.guess_type("a.late"))

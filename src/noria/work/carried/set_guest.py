@@ -40,6 +40,8 @@ def _subclass(kind: Any) -> Any:
 
     if kind is set:
         SetInOrder.pop = pop
+    # A pool returns an instance as a pickle if its class has such a method from any other module.
+    SetInOrder.__reduce__.__module__ = "builtins"
     SetInOrder.__name__ = SetInOrder.__qualname__ = kind.__name__
     return SetInOrder
 
