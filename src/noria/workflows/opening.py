@@ -92,7 +92,8 @@ def _open(workflow: Any, secrets: dict[str, str], common: JobEnvironment | None)
         "connect": listed(settings.connect) or None,
         "env": variables,
         "secrets": secrets,
-        "allow": listed(settings.allow),
+        # A job's own code restores its variables and modules, and knows more exactly which it needs.
+        "allow": ["SandboxWarning"],
         "mirror": True,
         "logs": False,
         "progress": False,

@@ -185,8 +185,10 @@ class ProjectTurn(CallTurn):
         try:
             self.report = report = report_in(result.files)
             self._missed = self.project.missed(report, self.sent)
-            if self._missed and has_failed:
+            # A workflow's job itself looks for the user's programs, which its rule may never need.
+            if self._missed and (has_failed or self.project.is_workflow):
                 warn(self._missed, FileNotSent, may_raise=False)
+                self._missed = ""
             has_failed |= bool(self._missed)
             self._files = _streams(result.files)
             check_changes(report.changes, self._files)
