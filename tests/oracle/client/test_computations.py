@@ -12,7 +12,9 @@ from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.errors import OracleError
 from noria.oracle.hub.calls import answer_call
 from noria.oracle.hub.views import read_price
-from noria.oracle.observation import text_value
+from noria.oracle.observation import Observation, build_report, text_value
+from noria.oracle.observer import observe_computation
+from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.portal.costs import request_cost
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.runtime import python_runtime
@@ -89,6 +91,23 @@ async def test_verify_needs_no_records_and_exposes_a_lying_panel(world, price):
     await answer(await chain.ask(source.name, encode(["int256", "string"], [70, "wheat"])), b"\xff\x1b")
     assert_one_line_error(outcome := await world.run("verify", "2"), 1, "these reporters")
     assert "it signed 0xff1b, but a new run gives -10" in outcome.stdout
+
+
+async def test_verify_gives_a_function_the_time_that_its_reporters_gave_it(world, tmp_path):
+    python_runtime()
+    chain = world.chain
+    source = function(tmp_path, "import time\ndef f(data): return b'%d' % time.time()")
+    await chain.publish(source.terms, source.data)
+    for is_older in (False, True):
+        request = await chain.ask(source.name, b"")
+        with FunctionSandbox() as sandbox:
+            reading = await observe_computation(source, b"", sandbox, None if is_older else request.time)
+        observation = Observation(request.question, request.time, reading.value, reading.record_id)
+        signed = {key.address: observation.sign(chain.genesis_root, key) for key in chain.signers[:3]}
+        report = build_report(request.time, chain.panel.number, chain.panel.signers, signed)
+        await chain.transact(chain.signers[0], answer_call(request.id, report, reading.text))
+        said = await world.succeed("verify", str(request.id))
+        assert (str(request.time) in said, "older reporters" in said) == (not is_older, is_older)
 
 
 async def test_a_chain_without_the_fork_is_named(tmp_path):
