@@ -140,7 +140,7 @@ def test_files_of_a_view_reach_only_its_calls_also_in_a_resumed_map():
 
     for name in "abc":
         Path(name).write_text(name)
-    with local(files=["a"], resume="../run") as executor, warnings.catch_warnings():
+    with local(files=["a"], resume="../run", allow=["FileNotSent"]) as executor, warnings.catch_warnings():
         warnings.simplefilter("ignore")
         view = executor.options(files=["b"])
         assert list(view.options(files=["c"]).map(read, [0])) == [["a", "b", "c"]]
