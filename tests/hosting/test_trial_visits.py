@@ -29,6 +29,9 @@ def app(environ, start_response):
 """
 CACHE = "kept.setdefault('answer', 42)"
 SAVE = "saved.append(1); open('saved.json', 'w').write(json.dumps(saved))"
+COINS = f"{CACHE}, [byte % 2 for byte in os.urandom(8)]"
+# In one memory, these pages end the run, as they would if their fuel added up to too much.
+HEAVY = "os._exit(1) if kept and not form else ''"
 FLASK = """
 from flask import Blueprint, Flask, request, session
 
@@ -83,6 +86,9 @@ def plain(act, show="''"):
         pytest.param(plain("kept.setdefault(1, []).append(1)"), (), "app.py:kept", id="growing unseen"),
         pytest.param(plain("kept['a'] = 1", "kept"), "SandboxWarning", None, id="allowed"),
         pytest.param(plain(SAVE, CACHE), (), None, id="a cache beside a reloaded file"),
+        pytest.param(plain("pass", COINS), (), None, id="a cache beside tossed coins"),
+        pytest.param(plain(CACHE, HEAVY), (), None, id="a cache beside heavy pages"),
+        pytest.param(plain("kept[len(kept)] = 1", HEAVY), (), "app.py:kept", id="data beside heavy pages"),
         pytest.param(
             FLASK, (), "PUT /api/todos/<int:number>.* app.py:todos", id="Flask", marks=pytest.mark.soak
         ),

@@ -32,6 +32,10 @@ ROUNDS_MAX: Final = 3
 FIELDS_MAX: Final = 200
 PAGES_MAX: Final = 24
 """So many pages are compared. Together, they have the fuel of one request."""
+RUNS_MAX: Final = 20
+"""So many runs agree on a tossed coin, against one further run, once in a million trials."""
+RUNS_SECONDS: Final = 15
+"""Slow requests get fewer runs, so that the trial still ends with a verdict."""
 LATER_SECONDS: Final = 5
 """So much later, a page shows another time, but no login has expired."""
 _SAMPLE: Final = "1"
@@ -115,7 +119,7 @@ class TrialVisitor:
         return self._written[chunk] if chunk in self._written else self._chunks.read(chunk)
 
     async def find_loss(self) -> str:
-        """Describe a request whose change to memory is no cache, or return nothing."""
+        """Describe a request whose change to memory is no cache, if any. `TimeoutError` means unknown."""
         hints = self._hints
         paths = list(dict.fromkeys(prefix + path for prefix in hints.prefixes for path in hints.paths))
         for _ in range(ROUNDS_MAX):
@@ -125,7 +129,7 @@ class TrialVisitor:
             if before == (self._position, self._cookies):
                 break
         for suspect in self._suspects.values():
-            if names := await self._names_of_data(suspect):
+            if names := await self._names_of_data(suspect, list(self._pages.values())[:PAGES_MAX]):
                 return f"in a trial of {suspect.label}, {suspect.warnings[names[0]]}"
         return ""
 
@@ -149,22 +153,31 @@ class TrialVisitor:
             if method == "GET" and status not in (b"", b"405"):
                 self._pages[path] = request
 
-    async def _names_of_data(self, suspect: _Suspect) -> list[str]:
-        """Return those of the variables that a request has changed which are not shown to be caches."""
+    async def _names_of_data(self, suspect: _Suspect, pages: Sequence[bytes]) -> list[str]:
+        """Return those of the variables that a request has changed which are shown to be no caches."""
         names = list(suspect.warnings)
-        requests = [suspect.request, suspect.request, *list(self._pages.values())[:PAGES_MAX]]
+        requests = [suspect.request, suspect.request, *pages]
         body = json.dumps([each.decode("latin-1") for each in requests]).encode()
         batch = HttpRequest(self._name, "BATCH", b"/", [], body)
         done = await self._run(suspect.position, batch.encode(), self._time)
         if done.status != Status.OK or done.response[9:12] != b"200":
-            return names
+            # Together, the requests have used too much fuel or memory, which shows nothing.
+            if not pages:
+                raise TimeoutError
+            half = len(pages) // 2
+            earlier = await self._names_of_data(suspect, pages[:half])
+            return earlier or (await self._names_of_data(suspect, pages[half:]) if half else [])
         changed_again, responses = json.loads(done.response.partition(b"\r\n\r\n")[2])
         if growing := [name for name in names if any(_is_within(each, name) for each in changed_again)]:
             return growing
-        first = await self._as_hosted(suspect.position, requests, self._time)
-        second = await self._as_hosted(suspect.position, requests, self._time + LATER_SECONDS)
-        remembered = (each.encode("latin-1") for each in responses)
-        return names if any(map(_differs, remembered, first, second)) else []
+        remembered = [each.encode("latin-1") for each in responses]
+        runs = [await self._as_hosted(suspect.position, requests, self._time)]
+        deadline = time.monotonic() + RUNS_SECONDS
+        while any(map(_differs, remembered, *runs)):
+            if len(runs) == RUNS_MAX or time.monotonic() > deadline:
+                return names
+            runs.append(await self._as_hosted(suspect.position, requests, self._time + LATER_SECONDS))
+        return []
 
     async def _as_hosted(self, position: Position, requests: Sequence[bytes], second: int) -> list[bytes]:
         """Return the responses to requests that keep their files, but not their memory."""
@@ -199,11 +212,12 @@ def _is_within(part: str, name: str) -> bool:
     return part == name or part.startswith((f"{name}.", f"{name}["))
 
 
-def _differs(response: bytes, first: bytes, second: bytes) -> bool:
-    """Return whether a response lacks what two others agree on. The rest of those is random, or a time."""
-    words, one, other = (
-        [each[9:12], *_WORD.findall(each.partition(b"\r\n\r\n")[2])] for each in (response, first, second)
-    )
-    if len(one) != len(other):
+def _differs(*responses: bytes) -> bool:
+    """Return whether the first response lacks what all others agree on. The rest is random, or a time."""
+    words, *others = ([each[9:12], *_WORD.findall(each.partition(b"\r\n\r\n")[2])] for each in responses)
+    if len(set(map(len, others))) > 1:
         return False
-    return len(words) != len(one) or any(b == c != a for a, b, c in zip(words, one, other, strict=True))
+    columns = zip(words, *others, strict=True)
+    return len(words) != len(others[0]) or any(
+        len(set(rest)) == 1 and own not in rest for own, *rest in columns
+    )
