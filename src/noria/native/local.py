@@ -167,8 +167,8 @@ class LocalJob:
         self._running: dict[WorkUnit, Call] = {}
         self._is_closed = False
         self.held: Joiner | None = None
-        self.counter = CallCounter()
         """Has the calls that wait for each other, or share a unit."""
+        self.counter = CallCounter()
         self._note = ""
         self._note_due = 0.0
         self._units = self._done = self._fuel = 0

@@ -9,6 +9,8 @@ from noria import FileNotWritten
 from noria.client.files import kept
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.kept import KeptFiles, kept_runs
+from noria.jail.driver import terms
+from noria.jail.driver.requests import list_changes
 from tests.client.files.differential import contents
 
 
@@ -38,6 +40,15 @@ def test_what_the_options_leave_out_is_kept_but_no_repository_and_no_cache():
     unit.hand_over({name: name.encode() for name in names}, bytes(32))
     assert contents(unit.kept_folder) == {b"data/.c", b".d", b"../e", b".f/HEAD"}
     assert unit.kept_paths[".f/HEAD"].name == "HEAD.txt"
+
+
+def test_the_owner_of_a_submitted_script_can_collect_its_kept_files(state, monkeypatch):
+    for name in terms.PROJECT, terms.HOME:
+        (state / name).mkdir()
+    monkeypatch.setattr(Path, "home", lambda: state / terms.HOME)
+    monkeypatch.setenv(terms.GRANT_VARIABLE, "a grant")
+    KeptFiles().keep({"model": b"weights"})
+    assert list_changes(state, {}, 1 << 20, lambda: None).files[-1].path.endswith("/1/model")
 
 
 def test_earlier_runs_give_way_before_a_run_loses_its_own_files(monkeypatch):

@@ -116,6 +116,22 @@ async def test_a_script_starts_again_with_the_submitted_files_but_only_three_tim
     assert f"set aside in ~/{terms.INTERRUPTED}2" in await world.log()
 
 
+async def test_a_restart_waits_for_a_late_order_and_deletes_no_sent_file(world, monkeypatch):
+    await world.order(f"echo x >> table; {FOR_EVER}", {"table": b"head\n"})
+    await world.printed("ready")
+    late = []
+    with monkeypatch.context() as patch:
+        patch.setattr(supervisor, "ORDER_SECONDS", 0)
+        patch.setattr(supervisor.Driver, "attach", lambda *arguments: late.append(arguments))
+        await world.miner.restart()
+        earlier = world.folder / terms.KEPT / terms.HOME / f"{terms.INTERRUPTED}1"
+        await world.until(lambda: late and earlier.exists())
+    assert not any(one.is_deleted for one in (await world.script("files")).files)
+    supervisor.Driver.attach(*late[-1])
+    await world.printed("ready", 2)
+    assert (await world.script("read", "table")).data == b"head\nx\n"
+
+
 async def test_the_files_of_an_interrupted_start_give_way_to_the_next(world):
     world.storage_bytes = 64 << 20
     await world.miner.restart()

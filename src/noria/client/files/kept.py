@@ -20,6 +20,7 @@ from noria.client.files.delivery.backups import state_folder
 from noria.client.files.diagnostics.missing import PARTS_MAX
 from noria.client.files.errors import FileNotWritten
 from noria.client.files.output import Content, streamed
+from noria.market.requester.inside import GRANT_VARIABLE
 from noria.primitives.formatting import memory_size
 from noria.primitives.text import one_line
 from noria.primitives.voice import Once, tell, warn
@@ -101,7 +102,7 @@ class KeptFiles:
 
 def kept_runs() -> dict[Path, int]:
     """Return the bytes that each run's folder counts towards `BYTES_MAX`."""
-    sizes = dict.fromkeys((state_folder() / KEPT).glob("*/"), 0)
+    sizes = dict.fromkeys(_parent(KEPT).glob("*/"), 0)
     for run in sizes:
         for folder, _, names in os.walk(run):
             # Another run may be deleting it.
@@ -112,7 +113,7 @@ def kept_runs() -> dict[Path, int]:
 
 def new_folder(kind: str) -> Path:
     """Create a private folder that is named after the present time, below this part of the state folder."""
-    parent = state_folder() / kind
+    parent = _parent(kind)
     parent.mkdir(parents=True, exist_ok=True)
     return Path(tempfile.mkdtemp(prefix=time.strftime("%Y%m%d-%H%M%S-"), dir=parent))
 
@@ -145,6 +146,11 @@ def write_fitting(folder: Path, files: Mapping[str, Content], bytes_max: int | N
         shutil.rmtree(folder, ignore_errors=True)
         raise
     return written
+
+
+def _parent(kind: str) -> Path:
+    # The state folder of a submitted script is hidden, so `collect` would not fetch it.
+    return Path.home() / f"noria-{kind}" if GRANT_VARIABLE in os.environ else state_folder() / kind
 
 
 def _kept_name(name: str) -> str:

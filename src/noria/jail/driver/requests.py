@@ -66,7 +66,12 @@ class _OpenListing:
     def make(self, bytes_max: int) -> WrittenFiles:
         """List the project. This blocks."""
         folder = self.driver.folder
-        return list_changes(folder.kept, folder.sent(), bytes_max, self._check)
+        stored = self.driver.stored
+        before = stored.is_resetting, stored.starts
+        listing = list_changes(folder.kept, folder.sent(), bytes_max, self._check)
+        if stored.is_resetting or before != (False, stored.starts):
+            listing.files = [each for each in listing.files if not each.is_deleted]
+        return listing
 
     def _check(self) -> None:
         if self.is_dropped.is_set():

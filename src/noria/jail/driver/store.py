@@ -51,6 +51,8 @@ class StoredDriver(msgspec.Struct, kw_only=True):
         The one order that pays for the driver.
     until
         The end of the grant, or of the paid time if that comes first.
+    is_resetting
+        Whether sent files may be missing because a restart has set them aside. They are then not deleted.
     start_times
         The times of the latest starts.
     reason
@@ -70,6 +72,7 @@ class StoredDriver(msgspec.Struct, kw_only=True):
     unit: bytes
     until: int
     is_unpacked: bool = False
+    is_resetting: bool = False
     starts: int = 0
     start_times: list[int] = []
     reason: str = ""

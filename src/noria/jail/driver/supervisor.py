@@ -14,6 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -208,13 +209,22 @@ class Driver:
         self.stored.is_unpacked = True
         self.stored.size = files.folder.size
 
-    def _reset(self) -> None:
-        """Give the project its submitted state again. This blocks, and may raise `MachineFailure`."""
+    async def _reset(self) -> None:
+        """Give the project its submitted state again."""
         stored = self.stored
-        if lacking := self.folder.set_aside(stored.starts, stored.size_max):
-            files = self._files or FolderSource(EMPTY_FOLDER, {})
-            if self.folder.place(files, stored.call, lacking.__contains__, self._check).keys() != lacking:
-                raise MachineFailure(FILES_LOST)
+        stored.is_resetting = True
+        await self._save()
+        if lacking := await asyncio.to_thread(self.folder.set_aside, stored.starts, stored.size_max):
+            # Only the order has those files, and after a power cut the network may return much later.
+            self._note = "waiting for its order"
+            await self._wait(lambda: self._files is not None, terms.LIMIT_SECONDS_MAX)
+            with suppress(MachineFailure):
+                if self._files is not None:
+                    place = partial(self.folder.place, self._files, stored.call, lacking.__contains__)
+                    lacking = lacking - (await asyncio.to_thread(place, self._check)).keys()
+        stored.is_resetting = bool(lacking)
+        if lacking:
+            self.end(FILES_LOST, may_clean_up=False)
 
     async def _start_once(self) -> None:
         """Run the script from its top. Afterwards it has a reason or an exit code, or may start again."""
@@ -225,10 +235,7 @@ class Driver:
         if len(recent) >= STARTS_MAX:
             self.end(f"{INTERRUPTED}: check whether it overloads the machine", may_clean_up=False)
         if stored.starts and not (self._must_end() or dict(stored.call.env).get(terms.KEEP_VARIABLE)):
-            try:
-                await asyncio.to_thread(self._reset)
-            except MachineFailure:
-                self.end(FILES_LOST, may_clean_up=False)
+            await self._reset()
         if self._must_end():
             return
         stored.starts += 1
