@@ -11,7 +11,7 @@ from fractions import Fraction
 from typing import Any, Final, Protocol
 
 from noria.functions.capture import values
-from noria.functions.preludes.clock import may_read_clock
+from noria.functions.preludes.clock import CLOCK_FUEL, may_read_clock
 from noria.market.requester.errors import plain_text
 from noria.oracle import extract
 from noria.oracle.computations.units import compute
@@ -192,7 +192,7 @@ async def _evaluate(
         value, more = extract.combine(found, source.scale, source.need)
     else:
         limit = fuel_limit(source, record.pages)
-        outcome = await sandbox.run(data, limit)
+        outcome = await sandbox.run(data, limit + CLOCK_FUEL * record.has_clock)
         value, more = unit_result(outcome, source, limit)
         fuel = outcome.fuel
     if isinstance(value, int):

@@ -15,6 +15,7 @@ from noria.oracle.hub.views import read_price
 from noria.oracle.observation import Observation, build_report, text_value
 from noria.oracle.observer import observe_computation
 from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.terms import TRY_DELAYS_SECONDS
 from noria.portal.costs import request_cost
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.runtime import python_runtime
@@ -102,9 +103,11 @@ async def test_verify_gives_a_function_the_time_that_its_reporters_gave_it(world
         request = await chain.ask(source.name, b"")
         with FunctionSandbox() as sandbox:
             reading = await observe_computation(source, b"", sandbox, None if is_older else request.time)
-        observation = Observation(request.question, request.time, reading.value, reading.record_id)
+        second_try = request.time + TRY_DELAYS_SECONDS[1]
+        await chain.advance(TRY_DELAYS_SECONDS[1])
+        observation = Observation(request.question, second_try, reading.value, reading.record_id)
         signed = {key.address: observation.sign(chain.genesis_root, key) for key in chain.signers[:3]}
-        report = build_report(request.time, chain.panel.number, chain.panel.signers, signed)
+        report = build_report(second_try, chain.panel.number, chain.panel.signers, signed)
         await chain.transact(chain.signers[0], answer_call(request.id, report, reading.text))
         said = await world.succeed("verify", str(request.id))
         assert (str(request.time) in said, "older reporters" in said) == (not is_older, is_older)

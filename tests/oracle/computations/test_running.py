@@ -13,6 +13,7 @@ from noria.oracle import observer_sandbox
 from noria.oracle.computations import reporting
 from noria.oracle.computations.authoring import program_source
 from noria.oracle.computations.reporting import Computations
+from noria.oracle.computations.units import compute
 from noria.oracle.extract import BAD_ARGUMENTS, BAD_RESULT, FUNCTION_FAILED, OUT_OF_FUEL
 from noria.oracle.observer import observe
 from noria.oracle.observer_sandbox import CannotObserve, Declined, FunctionSandbox
@@ -56,6 +57,13 @@ async def test_a_typed_function_answers_and_explains_its_errors(tmp_path, sandbo
 async def test_a_misbehaving_function_gives_a_fixed_reason(tmp_path, sandbox, body, reason):
     source = function(tmp_path, f"import os\ndef f(data):\n {body}", fuel=2 * 10**8)
     assert (await run(source, b"", sandbox)).error == reason.encode()
+
+
+async def test_the_clock_takes_none_of_a_published_fuel_limit(tmp_path, sandbox):
+    computation = function(tmp_path, "def f(data): return b'no time'").computation
+    needed = (await compute(computation, b"", 10**9, sandbox)).fuel
+    result = await compute(computation, b"", needed, sandbox, 1_800_000_000)
+    assert (result.value, result.fuel > needed) == (b"no time", True)
 
 
 async def test_clocks_and_random_numbers_depend_only_on_the_request(tmp_path, sandbox):

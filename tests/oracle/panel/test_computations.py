@@ -18,7 +18,10 @@ MODULE = build_source({"noria": "source/2", "title": "Echo", "runtime": "wasm", 
 
 @virtual
 async def test_a_slow_computation_delays_no_page_and_is_never_signed(tmp_path, monkeypatch):
-    async def too_slow(*arguments):
+    times = set()
+
+    async def too_slow(source, data, sandbox, time):
+        times.add(time)
         await asyncio.sleep(30)
         raise Declined("the computation needs more time")
 
@@ -31,6 +34,7 @@ async def test_a_slow_computation_delays_no_page_and_is_never_signed(tmp_path, m
         assert not [key for key in net.signed if key[1] == slow.question]
         seen = await net.run(net.view.observations(slow.question, slow.time + 60))
         assert ["needs more time" in each["problem"] for each in seen] == [True] * 4
+        assert times == {slow.time}, "all tries need one time to share a run"
 
 
 @pytest.mark.long

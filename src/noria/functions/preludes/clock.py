@@ -34,6 +34,8 @@ SIGNS: Final = (
     *(b"import_module", b"__import__"),
 )
 """Code reaches the date or the local zone only through a name that contains one of these words."""
+CLOCK_FUEL: Final = 2 * 10**7
+"""Covers the guest. An oracle's function gets it beside its limit, because a published limit cannot grow."""
 SPREAD_NS: Final = 10**8
 """The units of a resumed run start within this span, so that seeds from the clock differ between them."""
 

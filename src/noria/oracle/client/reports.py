@@ -35,7 +35,7 @@ class PostedReport:
     source
         None for named signers, who keep no records.
     request
-        The name of a request to a gateway.
+        The name of a request to a gateway, or for a computation.
     """
 
     subject: str
@@ -82,7 +82,7 @@ async def answer_report(access: RpcAccess, number: int) -> PostedReport:
     eligible = await _members(access, event.panel)
     signers = report.verify(await read_genesis_root(access), question, eligible)
     shown = show_answer(source, event)
-    block = await access.block(origin.block_number) if source.is_gateway else None
+    block = await access.block(origin.block_number) if source.is_gateway or source.computation else None
     name = None if block is None else RequestName(question, block.timestamp)
     return PostedReport(subject, shown, report, signers, len(eligible), source, asked.args, name)
 

@@ -149,7 +149,7 @@ async def _verify_computation(
     access: RpcAccess, posted: PostedReport, source: SourceDocument, sandbox: FunctionSandbox
 ) -> Verification:
     """Check every signer with one run. The record follows from the request, so nobody has to keep it."""
-    reading = await observe_computation(source, posted.args, sandbox, posted.report.time)
+    reading = await observe_computation(source, posted.args, sandbox, (posted.request or posted.report).time)
     detail = f"a new run gives {_show(source, reading)}"
     if all(signed.record != reading.record_id for signed in posted.report.observations):
         former = await observe_computation(source, posted.args, sandbox, None)

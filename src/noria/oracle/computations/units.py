@@ -12,7 +12,7 @@ from typing import Final
 
 from noria.functions.capture import archive, values
 from noria.functions.capture.recipes import StepRef, encode_with_refs
-from noria.functions.preludes.clock import may_read_clock, with_clock
+from noria.functions.preludes.clock import CLOCK_FUEL, may_read_clock, with_clock
 from noria.functions.preludes.patch_code import patch_steps
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.errors import InvalidRequest
@@ -46,11 +46,13 @@ async def compute(
 ) -> Result:
     """Run a computation on any input, or raise `CannotObserve`. A function's clock starts at `time`."""
     record = data
+    limit = fuel
     answer = None
     if computation.function is not None:
         record = function_record(computation, data)
         if time is not None and needs_clock(computation):
             record = with_clock(record, time * 10**9)
+            limit += CLOCK_FUEL
     elif computation.runtime == "model":
         try:
             answer = await asyncio.to_thread(_empty_answer, computation, data, sandbox)
@@ -61,7 +63,7 @@ async def compute(
         outcome = await (
             sandbox.run_module(computation.code, record, fuel)
             if computation.program is None
-            else sandbox.run(record, fuel, computation.program)
+            else sandbox.run(record, limit, computation.program)
         )
     except InvalidProgram as error:
         return Result(record, FUNCTION_FAILED, f"the sandbox refuses the module: {error.args[-1]}")

@@ -151,6 +151,9 @@ class Witness:
                 raise _RoundSkipped("the request has left its block")
             source = await self._source(asked.source)
         name = RequestName(subject.question, subject.time)
+        if source.computation is not None:
+            # All tries share one run, which may outlast the first.
+            time = subject.time
         # Fetching holds no turn, because a stranger's silent pages would keep it from all others.
         return await self._observe(source, asked.args, time, Priority.REQUEST, 0, name)
 
