@@ -284,6 +284,21 @@ def test_hashes_are_native_or_fail(outcome):
         outcome(capture(lambda: hash(range(3))).call().archive)
 
 
+def same_path(path):
+    hash(path)
+    return hash(path) == hash(Path("a"))
+
+
+def checksum(data):
+    hash = hashlib.sha256(data)
+    return hash.hexdigest()
+
+
+def test_a_hash_whose_width_cannot_matter_changes_no_source(outcome):
+    assert outcome(capture(same_path).call((Path("a"),)).archive) is True
+    assert edited(text := inspect.getsource(checksum)) == text
+
+
 def test_a_text_has_the_hash_that_it_has_in_a_jail(outcome):
     texts = ["", "é", "word", "слово", "\N{GRINNING FACE}", b"bytes", ("a", 1)]
     command = [sys.executable, "-Sc", f"print([*map(hash, {texts!a})])"]
@@ -331,6 +346,25 @@ def test_an_error_number_in_args_or_text_is_native_or_fails(outcome, executor, r
     assert executor.submit(caught, read).result() == caught(read)
     with pytest.raises(SandboxWarning, match=r"errno has other numbers.*test_source_edits\.py, line \d+"):
         outcome(capture(caught).call((read,)).archive)
+
+
+@dataclass
+class Failure:
+    number: int
+    step: str
+
+
+class StepFailed(OSError):
+    pass
+
+
+def test_a_number_is_native_in_a_record_and_in_the_users_own_error(executor):
+    def fail(error):
+        raise StepFailed(error.errno, "reading")
+
+    for read in (lambda error: Failure(error.errno, "stat"), lambda error: Failure(error.args[0], "stat")):
+        assert executor.submit(caught, read).result() == caught(read)
+    assert executor.submit(caught, fail).exception().errno == errno.ENOENT
 
 
 def reported(action):

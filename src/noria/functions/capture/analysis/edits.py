@@ -42,6 +42,8 @@ SIZE = "_noria_size("
 NUMBER = "_noria_number("
 HASH = "_noria_hash("
 STRUCT = "_noria_struct("
+UNLESS_ERROR = "(lambda _one: _one if OSError in getattr({}, '__mro__', ()) else {}_one))("
+"""Spares the number from which the user's own class makes a system error, because results translate that."""
 CHECKS: Final = (
     (checks_guest.order, Risk.SET_ORDER.value, (ORDER,)),
     (checks_guest.errno, Risk.ERROR_NUMBER.value, (ERRNO,)),
@@ -195,23 +197,41 @@ def _changes(parents: dict[ast.AST, ast.AST], shared: frozenset[str]) -> Iterato
         checked += [(node, SIZE) for node in _measured(parents) if not is_int32(node)]
         checked += [(node, EXACT) for node in parents if isinstance(node, ast.expr) and is_int32(node)]
     for node, check in checked:
-        user = parents[node]
-        while isinstance(user, ast.Attribute):
-            user = parents[user]
+        whole: ast.AST = node
+        while isinstance(user := parents[whole], ast.Attribute | ast.Subscript):
+            whole = user
+        match user:
+            case ast.Call(ast.Name(name), [first, _, *_]) if first is whole and check in (ERRNO, NUMBER):
+                check = UNLESS_ERROR.format(name, check)
         if not isinstance(user, ast.pattern | ast.arg) and isinstance(node, ANY_TYPE):
             yield node, check
 
 
 def _hashes(parents: dict[ast.AST, ast.AST]) -> Iterator[ast.expr]:
-    """Yield the expressions that may be the builtin `hash`, except in ``__hash__``."""
+    """Yield the expressions that may be the builtin `hash`, where its value may matter."""
     for node in parents:
         match node:
             case ast.Name("hash", ast.Load()) | ast.Attribute(ast.Name("builtins"), "hash", ast.Load()):
                 around: ast.AST = node
-                while around in parents and not is_hash_method(around):
+                while around in parents and not _ignores_width(around):
                     around = parents[around]
-                if not is_hash_method(around):
+                if around not in parents:
                     yield node
+
+
+def _ignores_width(node: ast.AST) -> bool:
+    """Whether a node defines ``__hash__``, has a variable `hash`, or only tries or compares hashes."""
+    match node:
+        case ast.Expr(ast.Call(ast.Name("hash"))):
+            return True
+        case ast.Compare(ast.Call(ast.Name("hash")), [ast.Eq() | ast.NotEq()], [ast.Call(ast.Name("hash"))]):
+            return True
+        case ast.FunctionDef(_, parameters, body) if "hash" in (
+            *(one.arg for one in parameters.args if not parameters.defaults),
+            *(name_of(target) for one in body if isinstance(one, ast.Assign) for target in one.targets),
+        ):
+            return True
+    return is_hash_method(node)
 
 
 def _type_codes(nodes: Collection[ast.AST]) -> Iterator[tuple[ast.expr, str]]:

@@ -142,9 +142,7 @@ def _uses(nodes: list[ast.AST]) -> tuple[list[ast.expr], set[ast.AST]]:
                 parts = [one for case in cases for one in ast.walk(case.pattern)]
                 if all(is_number(one.value) for one in parts if isinstance(one, ast.MatchValue)):
                     harmless.update([subject, *parts])
-            case ast.Call(ast.Name(name), [_, _, *_] as given) if name in BUILTIN_ERRORS or (
-                name[0].isupper() and name not in vars(builtins)
-            ):
+            case ast.Call(ast.Name(name), [_, _, *_] as given) if name in BUILTIN_ERRORS:
                 # The number and the system's message are both translated.
                 harmless.update(given[:2] if isinstance(given[1], ast.Call) else given[:1])
             case (
