@@ -39,7 +39,6 @@ from noria.functions.preludes.shortcuts import with_shortcuts
 from noria.functions.preludes.streams import KeyWriter, may_draw
 from noria.functions.results.decode import decode_result
 from noria.functions.results.positions import positions_finisher
-from noria.primitives.differences import Allowed
 from noria.primitives.hashes import blake3
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.encoder import SCALARS, encode
@@ -287,10 +286,12 @@ class PreparedFunction:
         if loggers := self._diagnostics.loggers:
             call = replace(call, loggers=loggers)
         drawing: frozenset[str] = frozenset()
-        if key and (self._in_globals or call.setup.initializer or global_generators(call.bound)):
+        streams = self._streams
+        if streams and key and (self._in_globals or call.setup.initializer or global_generators(call.bound)):
             drawing = call.changeable.union(module for module, _ in (*self._sent.bound, *call.bound))
-            on_draw = partial(_check_draw, self._streams, self.name, call.setup.allowed, key)
-            call = replace(call, unsent=replace(call.unsent, on_draw=on_draw))
+            check = partial(streams.check_draw, call.setup.allowed, self.name)
+            unsent = replace(call.unsent, on_draw=lambda number, *draw: check((key, number), *draw))
+            call = replace(call, unsent=unsent)
         orders = self._orders
         if any(call.code.arguments):
             orders = set_orders(self._sent.bound | call.bound, call.code)
@@ -301,13 +302,6 @@ class PreparedFunction:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""
         has_several = self._is_batch and positional[1][1:]
         return repeated_values(positional[1], is_isolated=False) if has_several else None
-
-
-def _check_draw(
-    streams: RandomStreams | None, name: str, allowed: Allowed, key: bytes, number: int, *draw: str
-) -> None:
-    assert streams is not None
-    streams.check_draw(name, allowed, (key, number), *draw)
 
 
 def _briefly(serialise: Callable[..., T], *arguments: object) -> T:

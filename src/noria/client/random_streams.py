@@ -157,7 +157,7 @@ class RandomStreams:
         samples = b"rvs" in code and b"random_state" not in code
         return partial(generator_states, idle=(b"sklearn.",) if samples else (b"sklearn.", b"scipy.stats"))
 
-    def check_draw(self, function: str, allowed: Allowed, call: object, variable: str, state: str) -> None:
+    def check_draw(self, allowed: Allowed, function: str, call: object, variable: str, state: str) -> None:
         """Note that a call has drawn from a global generator, and fail it if another drew the same numbers.
 
         A miner reports the `variable` and the hash of its first `state`. `call` is equal for all attempts.

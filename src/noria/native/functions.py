@@ -6,7 +6,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 from types import CellType, FunctionType
@@ -25,7 +25,7 @@ from noria.functions.capture.analysis.libraries import GETTERS
 from noria.functions.capture.large.stored import StoredValue
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.capture.secret_values import SecretSearch
-from noria.functions.capture.state.sent_globals import global_generators, set_orders
+from noria.functions.capture.state.sent_globals import global_generators, order_digests, set_orders
 from noria.functions.results.decode import has_raised
 from noria.jail.python_versions import OWN_VERSION
 from noria.native.bootstrap.calls import call_isolated, call_seeded
@@ -103,6 +103,8 @@ class NativeCall:
     """The functions and classes that the result may refer to, by their numbers."""
     sets: tuple[SetOrder, ...] = ()
     """The orders of its sets; empty without ``resume``."""
+    orders: dict[str, str] = field(default_factory=dict)
+    """The `order_digests` of its global sets of strings; likewise."""
     values: tuple[StoredValue, ...] = ()
     """The large values, which the call must get as files."""
     own_bytes: int = 0
@@ -287,8 +289,18 @@ class NativeFunction:
         sets = self._sets(image.top, *parcels.values())
         may_vary = self._may_vary(image.top, *parcels.values())
         may_draw = bool(self._streams and (in_globals or self._builder.initializer))
+        digests = order_digests(variables, image.reach.code) if orders and self._builder.is_resumed else {}
         return _ImagePayload(
-            image, pieces, tuple(packer.values), numbers, generators, may_draw, decode, sets, may_vary
+            image,
+            pieces,
+            tuple(packer.values),
+            numbers,
+            generators,
+            may_draw,
+            decode,
+            sets,
+            digests,
+            may_vary,
         )
 
     def _may_vary(self, *picklers: pickle.Pickler) -> bool:
@@ -366,7 +378,7 @@ class NativeFunction:
         if copies := [*image.reach.notes.shared, *self._function.notes.shared, *arguments.notes.shared]:
             decode = partial(_decode_beside_shared_memory, self._builder, self.name, copies, decode)
         if self._streams and shared.may_draw:
-            check = partial(self._streams.check_draw, self.name, self._builder.setup.allowed, object())
+            check = partial(self._streams.check_draw, self._builder.setup.allowed, self.name, object())
             decode = partial(_decode_checking_draws, check, decode)
         own_bytes = self._function.sink.size + arguments.sink.size
         outline = None
@@ -379,6 +391,7 @@ class NativeFunction:
             decode,
             image.reach.code,
             sets,
+            shared.orders,
             values,
             own_bytes,
             outline,
@@ -399,6 +412,7 @@ class _ImagePayload:
     """Whether globals may hold a generator, from which the jail then reports draws."""
     decode: Decode
     sets: tuple[SetOrder, ...]
+    orders: dict[str, str]
     may_vary: bool
 
 

@@ -1,6 +1,7 @@
 """On both tiers, a global set keeps its order, and no two calls draw the same from a global generator."""
 
 import copy
+import itertools
 import pickle
 import random
 import warnings
@@ -11,7 +12,7 @@ import pytest
 from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
-from noria import LocalExecutor, NativeExecutor, Pool, RepeatedRandomNumbers
+from noria import LocalExecutor, NativeExecutor, Pool, RepeatedRandomNumbers, RunChanged
 from tests.native.jails import require_jail
 
 DICE = random.Random(1)
@@ -121,6 +122,16 @@ def test_repeated_numbers_can_be_allowed(tier):
         assert executor.submit(sample, 1).result() == executor.submit(sample, 1).result()
 
 
+@pytest.mark.long
+def test_a_resumed_run_does_not_accept_the_numbers_that_it_has_refused(tier, tmp_path):
+    for is_resumed in (False, True):
+        with opened(tier, resume=tmp_path / "run") as executor:
+            first = executor.submit(sample, 1)
+            assert (first.result(), first.is_reused) == ([copy.copy(DICE).gauss()], is_resumed)
+            with pytest.raises(RepeatedRandomNumbers):
+                executor.submit(sample, 2).result()
+
+
 def test_a_generator_among_the_arguments_is_named_for_each_function(executor):
     generator = random.Random(5)
     with warnings.catch_warnings(record=True, action="always") as heard:
@@ -135,6 +146,31 @@ def numbered(_):
 
 def test_a_global_set_has_the_order_of_this_process(executor):
     assert list(executor.map(numbered, range(3), chunksize=2)) == [numbered(0)] * 3
+
+
+@pytest.mark.long
+def test_a_resumed_result_never_has_another_order_of_a_global_set(tier, tmp_path, monkeypatch):
+    def run(function, **options):
+        with opened(tier, resume=tmp_path / "run", **options) as executor:
+            future = executor.submit(function)
+            return future.result(), future.is_reused
+
+    def numbers():
+        return [int(word) for word in WORDS]
+
+    def ordered():
+        return sorted(WORDS)
+
+    pairs = itertools.combinations(map(str, range(100)), 2)
+    one, other = next((one, other) for one, other in pairs if [*{one, other}] != [*{other, one}])
+    monkeypatch.setitem(globals(), "WORDS", {one, other})
+    assert [run(each) for each in (numbers, ordered)] == [(numbers(), False), (ordered(), False)]
+    assert run(numbers) == (numbers(), True)
+    monkeypatch.setitem(globals(), "WORDS", {other, one})
+    assert run(ordered) == (ordered(), True)
+    with pytest.raises(RunChanged, match="the order of the set WORDS"):
+        run(numbers)
+    assert run(numbers, changed="rerun") == (numbers(), False)
 
 
 def applied(function):

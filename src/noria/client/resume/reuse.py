@@ -13,6 +13,7 @@ from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.output import saved_names
 from noria.client.files.places import saved_paths, versions_in
 from noria.client.files.report import UNOBSERVED, FileReport
+from noria.client.random_streams import RepeatedRandomNumbers
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.edits import EditHistory
 from noria.client.resume.errors import RunChanged
@@ -71,6 +72,7 @@ class _DecodedUnit:
     report: FileReport
     prints: Prints | None
     has_changes: bool
+    draws: list[tuple[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,7 @@ class StoredValues:
         edits: EditHistory | None,
         report: ReuseReport,
         changed: Changed,
+        check_draw: Callable[[str, object, str, str], None],
     ) -> None:
         self.project: ObservedProject | None = None
         self._verdict: tuple[object, dict[str, Path] | None] = None, None
@@ -107,6 +110,7 @@ class StoredValues:
         self._edits = edits
         self._report = report
         self._changed = changed
+        self._check_draw = check_draw
         self._lock = threading.RLock()
         self._open: OrderedDict[int, _DecodedUnit] = OrderedDict()
         self._open_bytes = 0
@@ -153,6 +157,12 @@ class StoredValues:
             return self._refuse(REORDERED)
         if (paths := self._restore_files(call, unit)) is None:
             return self._refuse(DELETED)
+        try:
+            # Otherwise each run would accept one more call with the same numbers.
+            for number, draw in enumerate(unit.draws):
+                self._check_draw(reader.name, (row.result, number), *draw)
+        except RepeatedRandomNumbers:
+            return self._refuse(UNALLOWED)
         self._report.add_reused(is_kept=is_kept or unit.has_changes)
         printed = unit.prints[row.position] if unit.prints and row.position < len(unit.prints) else None
         return ReusedResult(
@@ -276,6 +286,7 @@ class StoredValues:
             report,
             decoded.prints,
             bool(changes),
+            decoded.draws,
         )
 
     def _pop(self, number: int) -> _DecodedUnit | None:

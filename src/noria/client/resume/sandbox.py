@@ -20,6 +20,7 @@ from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.client.returned_objects import Conclusion
 from noria.functions.capture.pickled import SentCode
+from noria.functions.capture.state.sent_globals import order_digests
 from noria.functions.captured import Call
 from noria.functions.results.positions import widens_positions
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -108,13 +109,14 @@ class SandboxTier:
     def symbols(self, sent: Call) -> SymbolTable:
         """Return a unit's symbol table, still without names."""
         positions = len(sent.code.arguments)
+        variables = {key: names for bound, _, _ in sent.unsent.walks for key, names in bound.items()}
         return SymbolTable(
             {},
             sent.runtime,
             positions,
             sent.passes_positions,
             widens_positions(sent),
-            contents=self._contents,
+            contents=self._contents | order_digests(variables, sent.code),
         )
 
     def decode(
@@ -134,8 +136,10 @@ class SandboxTier:
             elif member.encode() in outcome.output:
                 raise MalformedResult(f"the class {member} is no longer sent")
         arguments = tuple(groups[str(position)] for position in range(symbols.positions))
+        draws: list[tuple[str, str]] = []
         call = replace(
             sent,
+            unsent=replace(sent.unsent, on_draw=lambda _, variable, state: draws.append((variable, state))),
             classes=groups["class"],
             tables=groups["table"],
             code=SentCode(0, groups["function"], arguments),
@@ -145,7 +149,7 @@ class SandboxTier:
             widens_positions=symbols.widens_positions,
         )
         value = Conclusion(self._sandbox.objects, name, name, call)(outcome)
-        return DecodedResult(value, result.log, files, unit.prints_in(result.output))
+        return DecodedResult(value, result.log, files, unit.prints_in(result.output), draws)
 
     def file_report(self, result: VerifiedResult) -> FileReport:
         """Read the report before the output."""

@@ -29,6 +29,8 @@ class DecodedResult(NamedTuple):
     log: bytes
     files: dict[str, bytes] | None
     prints: Prints | None
+    draws: list[tuple[str, str]]
+    """The global generators from which its calls have drawn, each with the hash of its first state."""
 
 
 class ObservedProject(Protocol):

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Final
+from typing import Any, Final
 
 from noria.functions.capture.origins import (
     CannotTravel,
@@ -70,7 +70,7 @@ RECURSION: Final = (
     "function, or in the executor's initializer="
 )
 
-Walk = tuple[Container[tuple[str, str]], Container[str], Mapping[str, str]]
+Walk = tuple[Mapping[tuple[str, str], dict[str, Any]], Container[str], Mapping[str, str]]
 """The globals and modules that one walk has sent, and why it could not send some others, by full name."""
 
 

@@ -19,6 +19,7 @@ from noria.functions.zones import zone_label
 from noria.jail.protocol.outputs import split_output
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap import torch_modes
+from noria.native.bootstrap.misses import DREW
 from noria.native.functions import NativeCall, NativeFunction
 from noria.native.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.image.origins import PicklePurpose
@@ -114,7 +115,8 @@ class NativeTier:
         needs = sent.requirements
         optional = {name: needs.installs(name) for name in sorted(needs.optional)}
         builds = {f"the files of {name}": ":".join(build) for name, build in needs.builds.items()}
-        return SymbolTable({}, sets=sent.sets, optional=optional, zone=zone, contents=self._secrets | builds)
+        contents = self._secrets | builds | sent.orders
+        return SymbolTable({}, sets=sent.sets, optional=optional, zone=zone, contents=contents)
 
     def decode(
         self, _name: str, sent: NativeCall | None, symbols: SymbolTable, code: Code, result: VerifiedResult
@@ -131,7 +133,8 @@ class NativeTier:
             )
             objects = [code.get(label) for label in symbols.names]
             value = sent.decode(value, report, code=objects, files=files)
-        return DecodedResult(value, report.text, None, prints)
+        draws = [(variable, state) for kind, variable, state in report.misses if kind == DREW]
+        return DecodedResult(value, report.text, None, prints, draws)
 
     def file_report(self, result: VerifiedResult) -> FileReport:
         """Read the report in the log, and the empty folders in the output."""

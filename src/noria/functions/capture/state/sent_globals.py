@@ -9,8 +9,13 @@ from itertools import pairwise
 from types import CodeType, FunctionType
 from typing import Any, TypeAlias
 
+from noria.functions.capture.analysis.edits import ordered_expressions
+from noria.functions.capture.analysis.warnings import name_of
 from noria.functions.capture.origins import attribute_of
+from noria.functions.capture.source import SourceMissing, function_source
 from noria.functions.capture.state.computed_names import NamedGlobals
+from noria.primitives.hashes import blake3
+from noria.primitives.syntax import parse_quietly
 from noria.work.carried.generator_guest import generators_in
 
 SentOrder: TypeAlias = tuple[str, str, str, tuple[Any, ...]]
@@ -24,15 +29,19 @@ def global_generators(variables: NamedGlobals) -> list[object]:
     return [generator for value in values for generator in generators_in(value, modules)]
 
 
-def set_orders(variables: NamedGlobals, code: Iterable[object]) -> tuple[SentOrder, ...]:
+def set_orders(
+    variables: NamedGlobals, code: Iterable[object], *, only_listed: bool = False
+) -> tuple[SentOrder, ...]:
     """Return the orders of the sets of strings in these variables and in their attributes.
 
     A set counts unless the functions in `code` use it only after ``in``, as they do with most large sets.
+    With `only_listed`, it counts only if their source shows that its order may reach a result.
     """
     code = list(code)
     sets = [entry for entry in _places(variables, set(map(id, code))) if type(entry[-1]) in (set, frozenset)]
-    functions = [one.__code__ for one in code if type(one) is FunctionType] if sets else []
-    iterated = frozenset[str]().union(*map(_used_whole, functions))
+    functions = [one for one in code if type(one) is FunctionType] if sets else []
+    names = (_listed_by(one) if only_listed else _used_whole(one.__code__) for one in functions)
+    iterated = frozenset[str]().union(*names)
     wanted = {id(members) for _, name, attribute, members in sets if (attribute or name) in iterated}
     return tuple(
         (module, name, attribute, tuple(members))
@@ -42,9 +51,29 @@ def set_orders(variables: NamedGlobals, code: Iterable[object]) -> tuple[SentOrd
     )
 
 
+def order_digests(variables: NamedGlobals, code: Iterable[object]) -> dict[str, str]:
+    """Return `SymbolTable.contents` for the sets whose order, which varies by process, may reach a result."""
+    return {
+        f"the order of the set {attribute or name} (use sorted)": blake3(repr(members).encode()).hex()[:16]
+        for _, name, attribute, members in set_orders(variables, code, only_listed=True)
+    }
+
+
 def has_text(member: object) -> bool:
     """Return whether the hash of a set's member depends on the hash seed."""
     return isinstance(member, str | bytes) or (type(member) is tuple and any(map(has_text, member)))
+
+
+def _listed_by(function: FunctionType) -> frozenset[str]:
+    try:
+        return _listed_in(function_source(function).text)
+    except SourceMissing:
+        return _used_whole(function.__code__)
+
+
+@lru_cache(maxsize=1024)
+def _listed_in(text: str) -> frozenset[str]:
+    return frozenset(filter(None, map(name_of, ordered_expressions(parse_quietly(text)))))
 
 
 @lru_cache(maxsize=1024)
