@@ -137,9 +137,9 @@ def directed_config(config: JobConfig, miners: tuple[Address, ...], share: Wei) 
 class NativeJobThread(JobThread):
     """A `JobThread` for native units, whose results are `NativeResult`. The first unit hires the miners.
 
-    Returned files arrive in `spool_folder`; without it, none are downloaded. Calls wait `queue_seconds` for
-    their turn at busy miners, and for a group's machines that sleep. The job hires only miners that allow all
-    of `connect`, the canonical destinations of its calls.
+    Returned files arrive in `spool_folder`. Calls wait `queue_seconds` for their turn at busy miners, and
+    for a group's machines that sleep. The job hires only miners that allow all of `connect`, the canonical
+    destinations of its calls.
 
     It inherits the funding, the guard and the shutdown, and overrides these hooks of `JobThread`:
 

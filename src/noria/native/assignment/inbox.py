@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from noria.jail.protocol.outputs import is_salvage, split_result, spooled
+from noria.jail.protocol.outputs import split_result, spooled
 from noria.jail.restarts import CLIENT_WAIT_SECONDS
 from noria.market.messages import Collect, Collected, Result
 from noria.market.requester.assignment.channel import APPROVAL_WAIT_MILLISECONDS, IDLE_WAIT_MILLISECONDS
@@ -21,7 +21,6 @@ from noria.native.assignment.holders import HOLDERS
 from noria.native.assignment.replies import ProjectReplies
 from noria.native.assignment.room import MinerReport
 from noria.native.result import NativeResult, masked_log, masked_output
-from noria.native.values.returned import appendix_of
 from noria.primitives.disk.temporary import process_folder
 from noria.work.errors import MalformedResult
 from noria.work.units.ids import blob_id
@@ -38,8 +37,6 @@ misses an answer would wait a whole one for the next poll."""
 
 class NativeInbox:
     """The polls of one miner, and its results until they are acknowledged. A `ResultPoller` drives it.
-
-    Without a `spool_folder`, only outputs, the files of failed calls and the appendices of results arrive.
 
     Attributes
     ----------
@@ -271,14 +268,8 @@ class NativeInbox:
         self.channel.verify(signed.receipt)
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         HOLDERS.note(self._assignment.claimant.miner, folder)
-        files = None
-        is_wanted = unit.call.outputs or unit.call.project or is_salvage(folder, unit.call)
-        if self._spool_folder is None and not is_wanted:
-            folder = appendix_of(folder)
-        if self._spool_folder is not None or folder.entries:
-            attempt.spool = (self._spool_folder or process_folder()) / secrets.token_hex(16)
-            attempt.missing = dict(folder.chunks)
-            files = spooled(folder, attempt.spool)
+        attempt.spool = (self._spool_folder or process_folder()) / secrets.token_hex(16)
+        attempt.missing = dict(folder.chunks)
         attempt.result = NativeResult(
             unit_id=work.unit_id,
             program=work.program,
@@ -294,7 +285,7 @@ class NativeInbox:
             seconds=self.channel.clock() - (unit.began_at or 0.0),
             label=work.label,
             folder=work.folder_id,
-            files=files,
+            files=spooled(folder, attempt.spool),
         )
         self._assignment.outbox.recount()
         if attempt.is_cancelled:

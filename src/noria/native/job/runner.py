@@ -49,7 +49,7 @@ class NativeJob:
     has `hiring`: it also uses machines that come later, and waits for those that sleep. The `survey`
     tells which machine has which command; without one, only their refusals do. `ask_offer` renews labels.
 
-    Returned files arrive in `spool_folder`; without it, none are downloaded.
+    Returned files arrive in `spool_folder`, or else in the process's own folder.
     """
 
     def __init__(
