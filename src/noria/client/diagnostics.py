@@ -136,8 +136,12 @@ def _handle(
     record.__dict__ = defaultdict(lambda: "?", vars(record))
     for logger in _loggers_from(name):
         for handler in filter(_is_beyond_terminal, logger.handlers.copy()):
-            if level >= handler.level:
-                handler.handle(record)
+            try:
+                if level >= handler.level:
+                    handler.handle(record)
+            except Exception:
+                # The user's handler or filter may need such a field too, and must not cost the result.
+                handler.handleError(record)
         if not (propagates and logger.propagate):
             return
 

@@ -53,6 +53,12 @@ def test_records_reach_the_scripts_file(executor, load, log_file):
     )
 
 
+def test_a_handler_that_raises_costs_no_result(executor, load, log_file, capsys):
+    logging.getLogger("study").handlers[0].addFilter(lambda record: record.sample)
+    assert executor.submit(load(STUDY).fit, 1).result() is None
+    assert "no attribute 'sample'" in capsys.readouterr().err
+
+
 def test_a_resumed_call_writes_no_record_again(load, log_file, tmp_path):
     study = load(STUDY)
     for _ in range(2):
