@@ -7,8 +7,8 @@ its identity in a resume folder. The order of a set of strings varies by process
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import lru_cache
-from typing import Final, NamedTuple
+from functools import lru_cache, partial
+from typing import Any, Final
 
 from noria.functions.capture import archive
 from noria.functions.capture.analysis.edits import ERRNO
@@ -24,21 +24,6 @@ FLOAT_CHECKS: Final = ("errstate", "seterr", "simplefilter", "filterwarnings", "
 """The words that bring `float_guest`. Without it, any check of floats fails its call."""
 
 
-class _Observation(NamedTuple):
-    """What one unit observes: the globals of `modules`, and the `subjects` of `gaps`."""
-
-    modules: frozenset[str]
-    has_initializer: bool
-    subjects: frozenset[str]
-    diagnostics: tuple[tuple[object, ...], tuple[object, ...]]
-    """The loggers and the warning filters for `diagnostics_guest`."""
-    drawing: frozenset[str]
-    """The modules whose random generators it observes."""
-    orders: tuple[SentOrder, ...]
-    reads_errors: bool
-    checks_floats: bool
-
-
 def observed(
     call: Call,
     subjects: frozenset[str],
@@ -46,29 +31,19 @@ def observed(
     drawing: frozenset[str],
     orders: tuple[SentOrder, ...],
 ) -> Call:
-    """Return a call or a group that observes its changeable modules and `subjects`, if it has room."""
+    """Return a call or a group that observes its changeable modules and `subjects`, if it has room.
+
+    `drawing` has the modules whose random generators it observes.
+    """
     words = _words_in_head(call.pieces[0]) | _words_in(call.pieces[-1] if any(call.code.arguments) else b"")
-    reads_errors = ERRNO in words
     checks_floats = call.runtime != STANDARD.runtime and not words.isdisjoint(FLOAT_CHECKS)
-    if not any(
-        (call.changeable, subjects, call.loggers, filters, drawing, orders, reads_errors, checks_floats)
-    ):
+    wanted = call.changeable, subjects, call.loggers, filters, drawing, orders, ERRNO in words, checks_floats
+    if not any(wanted):
         return call
-    observation = _Observation(
-        call.changeable,
-        call.setup.initializer is not None,
-        subjects,
-        (call.loggers, filters),
-        drawing,
-        orders,
-        reads_errors,
-        checks_floats,
-    )
+    steps = partial(_steps, wanted, call.setup.initializer is not None)
 
     def extended(arguments: bytes, *, installs: bool) -> bytes:
-        return archive.append_steps(
-            arguments, call.code.steps, lambda first: _steps(observation, first, installs=installs)
-        )
+        return archive.append_steps(arguments, call.code.steps, partial(steps, installs=installs))
 
     if call.runtime == STANDARD.runtime:
         last = extended(call.pieces[-1], installs=True)
@@ -88,15 +63,13 @@ _words_in_head: Final = lru_cache(maxsize=4)(_words_in)
 
 
 @lru_cache(maxsize=64)
-def _steps(observation: _Observation, first: int, *, installs: bool) -> tuple[Step, ...]:
+def _steps(wanted: tuple[Any, ...], has_initializer: bool, first: int, *, installs: bool) -> tuple[Step, ...]:
     """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
-    modules, has_initializer, subjects, diagnostics, drawing, orders, reads_errors, checks_floats = (
-        observation
-    )
+    modules, subjects, loggers, filters, drawing, orders, reads_errors, checks_floats = wanted
     steps: tuple[Step, ...] = ()
-    if any(diagnostics) and installs:
+    if (loggers or filters) and installs:
         steps += module_steps(first, DIAGNOSTICS, executing(DIAGNOSTICS, "diagnostics_guest"))
-        steps += call_steps(first + len(steps), DIAGNOSTICS, "install", *diagnostics)
+        steps += call_steps(first + len(steps), DIAGNOSTICS, "install", loggers, filters)
     # The sets come first, or the observer of globals would take their replacement for a change.
     for is_needed, guest, name, arguments in (
         (orders, "set_guest", "keep_orders", [orders]),

@@ -133,7 +133,6 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
         any(map(_compares_identity, nodes)),
         "globals" in names and _searches_globals(nodes),
         frozenset(probed),
-        # A closure variable may have the builtin's name.
         risks_of(node),
         not SETTERS.isdisjoint(all_names) or any(map(_sets_attribute, nodes)),
         () if FORMULA_READERS.isdisjoint(all_names) else _formula_calls(code),
