@@ -362,9 +362,13 @@ def test_a_number_is_native_in_a_record_and_in_the_users_own_error(executor):
     def fail(error):
         raise StepFailed(error.errno, "reading")
 
+    def refuse(_):
+        raise StepFailed(errno.ENOENT, "reading")
+
     for read in (lambda error: Failure(error.errno, "stat"), lambda error: Failure(error.args[0], "stat")):
         assert executor.submit(caught, read).result() == caught(read)
-    assert executor.submit(caught, fail).exception().errno == errno.ENOENT
+    for read in (fail, refuse):
+        assert executor.submit(caught, read).exception().errno == errno.ENOENT
 
 
 def reported(action):

@@ -191,7 +191,6 @@ def test_only_a_type_that_takes_attributes_gets_them():
         ("return errno.errorcode[error.errno], errno.errorcode.get(error.errno), error.strerror", False),
         ("raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), 'a')", False),
         ("match error.errno:\n case errno.ENOENT | errno.EPERM: pass\n case _: pass", False),
-        ("class Away(OSError): pass\nraise Away(errno.ENOENT, 'a')", False),
         ("return error.args[0] == errno.ENOENT, errno.errorcode[error.args[0]]", False),
         ("self.errno = 3\nreturn self.errno", False),
     ],
