@@ -64,6 +64,20 @@ def test_numpys_seed_warns_unless_the_executor_has_one(draw, load, science):
         capture(study.call)
 
 
+@pytest.mark.parametrize(
+    "head",
+    [
+        "from importlib.util import find_spec as find",
+        "import importlib.util\ndef find(name): return importlib.util.find_spec(name)",
+    ],
+)
+def test_a_call_finds_a_sent_module_and_fails_for_one_that_stayed(head, sandbox, load):
+    study = load(f"{head}\nimport config\ndef call(name): return find(name) and config.RATE", CONFIG)
+    assert list(sandbox.map(study.call, ["config", "json", "nowhere"])) == [5, 5, None]
+    with pytest.raises(SandboxWarning, match=r'packages=\["plugin"\]'):
+        sandbox.submit(study.call, "plugin").result()
+
+
 def test_a_variable_is_judged_as_it_was_at_submit(sandbox, load, monkeypatch):
     study = load("import os\ndef call(): return os.environ['STUDY_LEVEL']")
     with monkeypatch.context() as patch:

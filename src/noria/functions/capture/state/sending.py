@@ -8,6 +8,7 @@ import os
 import sys
 from enum import Enum
 from functools import partial
+from importlib.util import find_spec
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -91,7 +92,7 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         _enable_table_results(graph)
         _note_versions(summary, libraries)
     is_reading = any(one.uses.reads.behaviours or one.uses.reads.variables for one in graph.sources)
-    return _watchers(summary, lookups) if is_reading or graph.modules_used else []
+    return _watchers(summary, lookups) if is_reading or graph.modules_used or _seeks_modules(graph) else []
 
 
 def _send_guarded_imports(graph: FunctionCapture) -> None:
@@ -177,9 +178,19 @@ def _watchers(summary: CaptureSummary, lookups: set[CodeBehaviour]) -> list[Watc
         names = sorted(name for name in graph.module_steps if name in sys.modules)
         if modules := [name for name in names if is_new(graph, "watched", name)]:
             found.append((GUEST(state_guest.watch_names), modules))
+    if _seeks_modules(graph):
+        modules = [name for name in sorted(graph.module_steps) if name in sys.modules]
+        if is_new(graph, "specs", *modules):
+            found.append((GUEST(state_guest.watch_specs), modules))
     if found and is_new(graph, "report"):
         found.insert(0, (GUEST(state_guest.report),))
     return found
+
+
+def _seeks_modules(graph: FunctionCapture) -> bool:
+    """Return whether the user's code may ask whether a module is installed, also under another name."""
+    is_sent = id(find_spec) in graph.numbers
+    return any(one.is_users and (is_sent or "find_spec" in one.text) for one in graph.sources)
 
 
 def _may_miss_variable(summary: CaptureSummary, behaviours: set[CodeBehaviour], given: list[str]) -> bool:
