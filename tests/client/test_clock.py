@@ -117,11 +117,24 @@ def written_file_times(path):
     return found
 
 
-@pytest.mark.filterwarnings("ignore:.*the times of your files")
 def test_a_file_that_a_call_has_written_is_new(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with LocalExecutor(1, runtime=python_runtime(), output="out", allow=["SandboxWarning"]) as made:
+    with LocalExecutor(1, runtime=python_runtime(), output="out") as made:
         assert_present(lambda: made.submit(lambda: written_file_times(Path("new"))).result())
+
+
+def test_only_a_call_that_uses_the_time_of_a_sent_file_fails(tmp_path, monkeypatch):
+    def newest(*paths):
+        return max(paths, key=os.path.getmtime, default=None)
+
+    monkeypatch.chdir(tmp_path)
+    Path("old").touch()
+    with LocalExecutor(1, runtime=python_runtime(), files=["old"]) as made:
+        for function in newest, lambda path: path.stat().st_mtime_ns:
+            assert "time of a sent file" in str(made.submit(function, Path("old")).exception())
+        assert made.submit(newest).result() is None
+    with LocalExecutor(1, runtime=python_runtime(), allow=["SandboxWarning"]) as made:
+        assert made.submit(newest, Path("old")).result() == Path("old")
 
 
 def test_seeds_from_the_clock_differ_between_calls(executor):

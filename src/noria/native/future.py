@@ -483,7 +483,7 @@ class NativeFuture(NetworkFuture[T]):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
             files.check_lookups([returned_name(entry) for entry in entries])
             if project is not None:
-                project.check_lookups()
+                project.check_lookups(files.report.sought if call.python else ())
         except Exception as error:
             files.discard((returned_name(entry) for entry in entries if not is_kept(entry.path, call)), error)
             if is_unallowed(error) and may_split:

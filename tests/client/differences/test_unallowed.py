@@ -1,7 +1,9 @@
 """A call that would compute with something false fails, unless that is allowed. No right call does."""
 
+import configparser
 import glob
 import os
+import subprocess
 import warnings
 from pathlib import Path
 
@@ -74,6 +76,7 @@ def test_a_call_may_look_for_its_own_earlier_result(make, options):
 def test_only_a_call_that_reads_a_variable_of_this_process_fails(make, monkeypatch):
     with make() as executor:
         assert executor.submit(price, 100).result() == 100
+        assert executor.submit(lambda: dict(os.environ).get("RATE")).result() is None
         monkeypatch.setenv("RATE", "3")
         for function in price, price, lambda _: dict(os.environ).get("RATE"):
             with pytest.raises(SandboxWarning, match="env="):
@@ -87,6 +90,67 @@ def test_only_a_call_that_reads_a_variable_of_this_process_fails(make, monkeypat
         assert executor.submit(price, 100).result() == 300
     with make(allow=["SandboxWarning"]) as executor:
         assert executor.submit(price, 100).result() == 100
+
+
+@pytest.mark.parametrize("make", ["jail"], indirect=True)
+def test_a_call_fails_if_its_shell_reads_a_variable_of_this_process(make, monkeypatch):
+    def shell(command):
+        return subprocess.check_output(command, shell=type(command) is str, text=True).strip()
+
+    monkeypatch.setenv("RATE", "3")
+    with make() as executor:
+        for command in "echo $RATE", "echo \"'${RATE:-1}'\"", "RATE=${RATE:-1}", ["sh", "-c", "echo $RATE"]:
+            with pytest.raises(SandboxWarning, match=r"RATE.*env="):
+                executor.submit(shell, command).result()
+        assert "RATE" in str(executor.submit(lambda: os.system("echo $RATE")).exception())
+        right = "echo '$RATE' \\$RATE", "RATE=2; echo $RATE", "echo $NOWHERE", ["echo", "$RATE"]
+        assert list(executor.map(shell, right)) == ["$RATE $RATE", "2", "", "$RATE"]
+    with make(env={"RATE": "3"}) as executor:
+        assert executor.submit(shell, "echo $RATE").result() == "3"
+
+
+def test_a_call_that_misses_its_settings_in_the_home_folder_fails(make, monkeypatch):
+    def read(name):
+        return configparser.ConfigParser().read(Path.home() / name)
+
+    with make() as executor:
+        assert executor.submit(read, "lab.ini").result() == []
+        monkeypatch.setenv("HOME", str(Path("../sales").resolve()))
+        with pytest.raises(FileNotSent, match="north"):
+            executor.submit(read, "north").result()
+        assert executor.submit(Path.read_text, Path.home() / "north").result() == "42"
+        assert executor.submit(read, "lab.ini").result() == []
+
+
+@pytest.mark.parametrize("make", ["sandbox"], indirect=True)
+def test_an_append_gets_the_whole_recipe_at_once(make, capsys):
+    def add(row):
+        with Path("rows").open("a") as file:
+            file.write(row)
+
+    with make() as executor:
+        executor.submit(add, "a").result()
+        assert "create it first, and name it in both files= and writes=" in capsys.readouterr().err
+        Path("rows").write_text("0")
+        with pytest.raises(FileNotSent, match="both files= and writes="):
+            executor.submit(add, "a").result()
+    with make(files=["rows"], writes=["rows"]) as executor:
+        list(executor.map(add, "abc"))
+    assert sorted(Path("rows").read_text()) == list("0abc")
+
+
+@pytest.mark.parametrize("make", ["view"], indirect=True)
+def test_a_write_outside_the_project_names_the_option(make, tmp_path):
+    def save(name):
+        (tmp_path / name).write_text("1")
+
+    with make() as executor, warnings.catch_warnings(action="ignore"):
+        for name, words in ("sum", "subfolder, and name that"), ("sales/sum", "name it or its folder"):
+            assert f"{words} in writes=" in executor.submit(save, name).exception().__notes__[-1]
+    with make(writes=[tmp_path / "sales", f"{tmp_path}/new/"]) as executor:
+        for name in "sales/sum", "new/sum":
+            executor.submit(save, name).result()
+            assert (tmp_path / name).read_text() == "1"
 
 
 def test_what_the_initializer_has_missed_fails_every_call(make, monkeypatch):

@@ -3,6 +3,7 @@
 import json
 import os
 import sqlite3
+import stat
 import tracemalloc
 import warnings
 from collections import OrderedDict, namedtuple
@@ -319,10 +320,9 @@ def test_looking_for_a_file_that_stays_here_fails_each_call(function, arguments,
 @pytest.mark.parametrize(
     ("function", "arguments", "warning"),
     [
-        (lambda paths: max(paths, key=os.path.getmtime), ([A],), SandboxWarning),
-        (lambda path: path.stat().st_mtime_ns, (A,), SandboxWarning),
+        (lambda path: path.stat()[stat.ST_MTIME], (A,), SandboxWarning),
         (lambda path: path.stat().st_size, (A,), None),
-        (lambda name: os.path.getmtime(name), ("its own file",), None),  # noqa: PTH204
+        (lambda name: Path(name).stat()[stat.ST_MTIME], ("its own file",), None),
         (lambda number: print(f"tmp/{number}.csv"), (1,), FileNotWritten),
         (lambda: Path("tmp").mkdir(exist_ok=True), (), FileNotWritten),
         (lambda name: name, ("./tmp/a",), FileNotWritten),

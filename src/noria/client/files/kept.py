@@ -11,13 +11,13 @@ import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from noria.client.files.delivery.backups import state_folder
-from noria.client.files.diagnostics.missing import PARTS_MAX
+from noria.client.files.diagnostics.missing import PARTS_MAX, TO_APPEND
 from noria.client.files.errors import FileNotWritten
 from noria.client.files.output import Content, streamed
 from noria.market.requester.inside import GRANT_VARIABLE
@@ -61,7 +61,9 @@ class KeptFiles:
         self._calls = 0
         self._bytes = 0
 
-    def keep(self, files: Mapping[str, Content]) -> tuple[Path | None, dict[str, Path]]:
+    def keep(
+        self, files: Mapping[str, Content], edited: Collection[str] = ()
+    ) -> tuple[Path | None, dict[str, Path]]:
         """Write a call's files, except the caches of tools. Return their folder, and each one's path."""
         names = {_kept_name(name): name for name in files if not _TOOL_STATE.search(name)}
         if not names:
@@ -80,7 +82,9 @@ class KeptFiles:
         if (lost := names.keys() - written) and self._told.claim(LOST):
             warn(LOST.format(names[min(lost)], problem), FileNotWritten, may_raise=False)
         if written and self._told.claim(NAMED):
-            tell(NAMED.format(names[min(written)], self._folder))
+            added = min((name for name in files if name in edited), default="")
+            advice = added and f". To let calls add to {added!r}, create it first, and {TO_APPEND}"
+            tell(NAMED.format(names[min(written)], self._folder) + advice)
         return folder if written else None, {names[name]: folder / name for name in written}
 
     def _next_folder(self) -> Path:

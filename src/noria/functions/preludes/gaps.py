@@ -30,6 +30,7 @@ SIGNS: Final = {
         r"exists|is_?(file|dir)|glob\b|(list|scan|iter)dir|\bf?walk\b|\baccess\b|\bl?stat\b|get(size|.time)"
         r"|open\b|\b(im)?read(?!y)|\bload(txt|mat)?\b|from_?(file|txt)|\bconnect\b|\bshutil\b"
     ),
+    "times": re.compile("(get|st_)[amc]time"),
     "prints": re.compile("__stdout__"),
     "ties": re.compile(r"argsort|sort_values|sort_index"),
 }

@@ -52,7 +52,7 @@ def check_import(module: str, allowed: Allowed) -> None:
 def fails_call(notice: str) -> bool:
     """Return whether a gap has changed the course of the user's own code. A library has its fallbacks."""
     match notice.removeprefix(GAP).split(" | "):
-        case ["name" | "error" | "module" | "clock", _, _, *rest]:
+        case ["name" | "error" | "module" | "clock" | "time", _, _, *rest]:
             module = rest[0] if len(rest) > 1 else "__main__"
             return module in sys.modules and origin_of(module, GuestModules()) is Origin.PROJECT
     return False
@@ -81,6 +81,11 @@ def warning_of_gap(notice: str) -> str:
                 "a call keeps reading the clock, which counts fuel in the sandbox. Durations are much longer "
                 "than real ones, so a time budget buys far fewer steps: count the steps instead, or "
                 f"{NATIVE} [used by {place}]"
+            )
+        case ["time", _, place, *_]:
+            return (
+                "a call uses the time of a sent file, but such times follow the order of the files' names: "
+                f"read the times on your machine and pass them as arguments, or {NATIVE} [used by {place}]"
             )
         case ["ties", _, place, *_]:
             return (

@@ -9,11 +9,13 @@ import json
 import marshal
 import os
 import posix
+import re
+import subprocess
 import sys
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
+from functools import cache, wraps
 from itertools import islice
 from pathlib import Path
 from types import FrameType
@@ -92,6 +94,7 @@ COUNT_MAX: Final = 48
 TEXT_MAX: Final = 200
 PARTS_MAX: Final = 10_000
 """The parts of a value that `checksum_of` reads, in a few milliseconds."""
+SHELLS_OWN: Final = ("PWD", "OLDPWD", "SHLVL", "SHELL", "HOSTNAME", "IFS")
 FILE: Final = Path(FOLDER, "misses")
 _BETWEEN: Final = frozenset({"os", "posixpath", "collections", "_collections_abc", "importlib"})
 """The standard modules that look things up on their caller's behalf."""
@@ -284,3 +287,34 @@ def watch_environment() -> None:
 
     kind.__getitem__ = watched
     kind.__iter__ = listed
+    vars(os)["system"] = lookup_guest.Watched(os, "system", _note_shell_variables, None)
+    start = vars(subprocess.Popen)["__init__"]
+
+    @wraps(start)
+    def started(process: object, args: Any, *positional: Any, **named: Any) -> None:
+        words = [args] if isinstance(args, str | bytes | os.PathLike) else args
+        # The script's own child would lack a variable too, if the code has chosen its environment.
+        if named.get("env") is None and type(words) in (list, tuple) and words:
+            if named.get("shell"):
+                _note_shell_variables(words[0])
+            elif len(words) > 2 and re.fullmatch(
+                r"(.*/)?(ba|da|z)?sh -\w*c", " ".join(map(os.fsdecode, words[:2]))
+            ):
+                _note_shell_variables(words[2])
+        start(process, args, *positional, **named)
+
+    setattr(subprocess.Popen, "__init__", started)  # noqa: B010
+
+
+def _note_shell_variables(command: Any) -> None:
+    """Note the absent variables that a shell expands in a command of the user's code, and does not set."""
+    frame: Any = sys._getframe()
+    while frame and frame.f_globals.get("__name__") in (__name__, lookup_guest.__name__, "subprocess", "os"):
+        frame = frame.f_back
+    text = os.fsdecode(command)
+    if "$" in text and is_users(frame):
+        # A shell expands nothing after a backslash or within single quotes, unless double ones enclose these.
+        active = re.sub(r"""("(?:\\.|[^"\\])*")|\\.|'[^']*'""", r"\1", text)
+        assigned = re.findall(r"(?:\b(?:for|read) +(?:-\w+ +)*|(?<![^\s;&|(])(?=\w+=(?!\S*\$)))(\w+)", active)
+        for name in set(re.findall(r"(?<!\\)\$\{?(\w+)", active)) - {*assigned, *SHELLS_OWN, *os.environ}:
+            note(VARIABLE, name)

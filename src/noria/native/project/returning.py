@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import stat
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -28,6 +28,7 @@ from noria.client.files.delivery.transaction import (
     forget_applied,
     was_applied,
 )
+from noria.client.files.diagnostics.missing import MissingFileSearch
 from noria.client.files.errors import ChangesHeldBack, FileNotSent, FileNotWritten
 from noria.client.files.inputs.withheld import IGNORE_FILE
 from noria.client.files.output import Streamed
@@ -73,6 +74,7 @@ CREATE_FIRST: Final = (
 MISSING: Final = "none of the call's outputs is saved, because it has not made {!r}"
 UNOPENED: Final = "a call has opened {!r} to other users, which no miner may do: use chmod in the script"
 CHECKPOINT: Final = "lies in the call's checkpoint: name it in writes=, or save results elsewhere"
+AT_HOME: Final = "a call has looked for {!r}, but has a home folder of its own: pass it as a Path argument"
 
 
 class ProjectReturn:
@@ -209,8 +211,15 @@ class ProjectTurn(CallTurn):
             self.report = ProjectReport() if isinstance(error, MalformedResult) else self.report
             self._error = error.with_traceback(None)
 
-    def check_lookups(self) -> None:
-        """Raise `FileNotSent` if the examined attempt has missed a file."""
+    def check_lookups(self, sought: Sequence[str] = ()) -> None:
+        """Raise `FileNotSent` if the examined attempt has missed a file.
+
+        The view does not see the jail's own home folder, so `sought` has the patterns of the user's code.
+        """
+        # A call refills a cache by itself.
+        at_home = [one for one in sought if one.startswith("~/") and not one.startswith("~/.cache")]
+        if not self.project.is_workflow and (path := MissingFileSearch(None).here(at_home)):
+            self.project.files.allowed.check(FileNotSent, AT_HOME.format(path))
         if self._missed:
             self.project.files.allowed.check(FileNotSent, self._missed)
 

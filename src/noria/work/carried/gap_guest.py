@@ -28,6 +28,8 @@ IMPORTERS = ("importlib", "_frozen_importlib", "noria_")
 CODECS = ("_decoder", "_encoder")
 FORMATS = ("WEBP", "AVIF")
 """Pillow does not register these formats at all if it lacks their codecs."""
+SENT_SECONDS = range(1_767_025_600, 1_767_225_600)
+"""The sandbox gives sent files these times, one second apart. Its clock starts at their end."""
 
 monitoring: Any = vars(sys).get("monitoring")
 notices: dict[str, Any] = {}
@@ -37,15 +39,32 @@ readings: set[Any] = set()
 
 
 def install(subjects: list[str]) -> None:
-    """Watch ``errors`` or ``clocks`` until the unit ends."""
+    """Watch ``errors``, ``clocks`` or ``times`` until the unit ends."""
     watched.update(subjects)
     monitoring.use_tool_id(TOOL, "noria")
     monitoring.register_callback(TOOL, monitoring.events.EXCEPTION_HANDLED, _on_handler)
     monitoring.register_callback(TOOL, monitoring.events.CALL, _on_call)
     events = monitoring.events.EXCEPTION_HANDLED if "errors" in watched else 0
-    if watched != {"errors"}:
+    if "clocks" in watched:
         events |= monitoring.events.CALL
     monitoring.set_events(TOOL, events)
+    if "times" in watched:
+        status = __import__("os").stat_result
+        for name in ("st_atime", "st_mtime", "st_ctime", "st_atime_ns", "st_mtime_ns", "st_ctime_ns"):
+            setattr(status, name, _watched_time(vars(status)[name], 7 + "amc".index(name[3])))
+
+
+def _watched_time(plain: Any, index: int) -> property:
+    """Report the use of a sent file's time. The same time in whole seconds has this `index` in a status."""
+
+    def read(status: Any) -> Any:
+        frame: Any = sys._getframe(1)
+        frame = frame.f_back if frame.f_globals.get("__name__") == "genericpath" else frame
+        if status[index] in SENT_SECONDS and _is_sent(frame):
+            _tell("time | ", frame)
+        return plain.__get__(status)
+
+    return property(read)
 
 
 def _tell(finding: str, frame: Any) -> None:

@@ -107,13 +107,22 @@ def _unsent(name: str, path: Path, sent: Collection[str], places: WrittenPlaces 
 
 
 def advise_in_project(error: OSError, roots: Collection[str]) -> None:
-    """Remove the advice to send a file, if the call has looked for it in the project that it sees."""
+    """Remove the advice to send a file, if the call sees its folder. For another folder, name ``writes=``."""
     path = error.filename
     is_outside = (
         isinstance(path, str) and path[:1] == "/" and not any(path.startswith(f"{one}/") for one in roots)
     )
     if error.errno in (errno.ENOENT, None) and not is_outside:
         correct(error)
+    elif (
+        is_outside
+        and error.errno in (errno.ENOENT, errno.EACCES, errno.EROFS)
+        and len(path) <= NAME_LENGTH_MAX
+    ):
+        # A folder that holds the project is read-only, whatever the options say.
+        is_above = any(PurePosixPath(one).is_relative_to(posixpath.dirname(path)) for one in roots)
+        place = "move it into a subfolder, and name that" if is_above else "name it or its folder"
+        error.add_note(f"If the call writes to {path!r}, {place} in writes= (--writes)")
 
 
 def _is_of_initargs(name: str, source: FolderSource) -> bool:

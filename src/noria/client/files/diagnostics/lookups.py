@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 
 from noria.client.files.code_folders import WITHHELD, CodeFolders, current_folders
 from noria.client.files.delivery.differences import DOUBTED, REMOVED
-from noria.client.files.diagnostics.missing import RESPELL, SYSTEM, MissingFileSearch
+from noria.client.files.diagnostics.missing import RESPELL, SYSTEM, TO_APPEND, MissingFileSearch
 from noria.client.files.errors import FileNotSent, FileNotWritten
 from noria.client.files.inputs.absolute_names import UNLINKED, CurrentFolder
 from noria.client.files.inputs.arguments import PATH
@@ -46,6 +46,8 @@ TIMES: Final = frozenset(
     for time in ("mtime", "ctime", "atime", "birthtime")
     for name in (f"get{time}", f"st_{time}", f"st_{time}_ns", f"ST_{time.upper()}")
 )
+OBSERVED_TIMES: Final = frozenset(name for name in TIMES if name.islower() and "birth" not in name)
+"""`gap_guest` reports these. It cannot observe an index such as ``stat.ST_MTIME``."""
 UNSENT_TIMES: Final = frozenset(name for name in TIMES if "mtime" not in name.lower())
 """No program can set the other times of a file, or keep them from changing, so a jail gives only one."""
 LINK_READERS: Final = frozenset(
@@ -151,7 +153,7 @@ class Lookups:
                     self.on_programs(" ".join(texts))
                     self._current.on_program()
             else:
-                problems = surprises(found.names, texts, source)
+                problems = surprises(found.names - OBSERVED_TIMES, texts, source)
             if renaming.names:
                 problems[FileNotSent] = alias_problem(
                     found, renaming, parameters_of(function, positional, named)
@@ -193,7 +195,7 @@ class Lookups:
             if (report.sought or report.probed) and not is_settled:
                 search = MissingFileSearch(source, may_list=self._listed[kind] < LISTED_MAX)
                 patterns = self._patterns(search, source, own, report)
-                unsent = self._unsent(search, patterns, renaming)
+                unsent = self._unsent(search, patterns, renaming, report.edited)
                 if not unsent and (kind, FileNotSent) not in self._warned:
                     doubt = self._among_results(search, patterns, own)
                 self._listed[kind] += search.entries_read
@@ -245,13 +247,16 @@ class Lookups:
             patterns = [self._relative(one) if source and source.folder.entries else one for one in patterns]
         return patterns
 
-    def _unsent(self, search: MissingFileSearch, patterns: list[str], renaming: Renaming) -> str:
+    def _unsent(
+        self, search: MissingFileSearch, patterns: list[str], renaming: Renaming, edited: Set[str]
+    ) -> str:
         """Describe a missed file of this machine that is not among the executor's results."""
         found = (path for path in search.beside(patterns, renaming) if not self._is_result(path))
         if missing := next(found, ""):
             return STAYS.format(missing)
         found = (path for path in search.unsent(patterns, list(_OUTPUTS)) if not self._is_result(path))
-        missing = next(found, "")
+        if (missing := next(found, "")) in edited and not search.is_sent(missing):
+            return f"adds to {missing!r} without having that file: {TO_APPEND}"
         return missing and self._not_found(search, missing)
 
     def _is_result(self, path: str) -> bool:

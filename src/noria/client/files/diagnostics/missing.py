@@ -32,6 +32,7 @@ ENTRIES_MAX: Final = 20_000
 STEPS_MAX: Final = 100_000
 """Number of comparisons with known names in one search."""
 PARTS_MAX: Final = 32
+TO_APPEND: Final = "name it in both files= and writes= (--files, --writes)"
 RESPELL: Final = "use one spelling in the code and for the file"
 
 

@@ -70,7 +70,12 @@ def reads_of(function: ast.AST) -> ImplicitReads:
 
 def _variable(node: ast.AST, parents: dict[ast.AST, ast.AST]) -> str | None:
     """Return the variable that a use of the environment reads: empty for none, and None if it is computed."""
-    user = parents[node]
+    match user := parents[node]:
+        # A copy that is read at once gives away only that variable.
+        case ast.Call(ast.Name("dict"), [_], []):
+            return _variable(user, parents)
+        case ast.Attribute(_, "copy"):
+            return _variable(parents[user], parents) if isinstance(parents[user], ast.Call) else None
     if isinstance(user, ast.Attribute) and user.attr in ("get", "setdefault", "pop", "update"):
         user = parents[user]
     match user:
