@@ -287,7 +287,9 @@ def watch_environment() -> None:
 
     kind.__getitem__ = watched
     kind.__iter__ = listed
-    vars(os)["system"] = lookup_guest.Watched(os, "system", _note_shell_variables, None)
+    vars(os)["system"] = vars(posix)["system"] = lookup_guest.Watched(
+        os, "system", _note_shell_variables, None
+    )
     start = vars(subprocess.Popen)["__init__"]
 
     @wraps(start)

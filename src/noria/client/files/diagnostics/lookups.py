@@ -256,7 +256,7 @@ class Lookups:
             return STAYS.format(missing)
         found = (path for path in search.unsent(patterns, list(_OUTPUTS)) if not self._is_result(path))
         if (missing := next(found, "")) in edited and not search.is_sent(missing):
-            return f"adds to {missing!r} without having that file: {TO_APPEND}"
+            return f"looks for files, and will not find {missing!r} to add to it: {TO_APPEND}"
         return missing and self._not_found(search, missing)
 
     def _is_result(self, path: str) -> bool:
