@@ -30,7 +30,7 @@ INITARGS = ".noria/initargs"
 
 _SYSTEM = ("usr", "bin", "sbin", "lib", "lib64", "etc", "opt", "var", "run", "proc", "sys", "dev", "packages")
 _LIBRARIES = ("<frozen", "<noria", "/packages/", "/noria/", "/usr/", f"{sys.base_prefix}/lib")
-_PASSING = ("os", "genericpath", "posixpath", "pathlib", "glob", "configparser", "noria_files")
+_PASSING = ("os", "genericpath", "posixpath", "pathlib", "glob", "configparser", "noria_files", "noria_clock")
 """Modules that look on behalf of their caller."""
 _UNRELATED = ("importlib.", "_frozen_", "zipimport.", "linecache.", "shutil._access_check")
 _BOOTSTRAP = ("noria.native.bootstrap.modules.", "noria.native.bootstrap.lookups.")
