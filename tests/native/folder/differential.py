@@ -25,7 +25,7 @@ LARGE_BYTES = 65 << 20
 NAMING = "realpath", "resolve", "write_abspath"
 ALWAYS_LOUD = {
     "gzip -k large": "exit code",
-    "hidden file": "hidden file",
+    "hidden file": "leading dot",
     "ln -s folder": "'out/latest'",
     "ln -s nothing": "'out/dangling'",
 }
