@@ -150,7 +150,7 @@ def test_a_full_queue_drains(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_wrong_settings_are_refused(miners: World, shared: LocalExecutor) -> None:
     for settings, message in [
-        ({"locl": True}, "no setting locl: use budget"),
+        ({"locl": True}, "no setting locl: use allow, budget"),
         ({"audit": 0.05}, "remove audit"),
         ({"executor": "mine"}, "must be an Executor"),
         ({"executor": shared, "budget": 1}, "remove budget"),

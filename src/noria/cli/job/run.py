@@ -149,8 +149,7 @@ def run(
         check_local(files, terms, budget=budget, developer=developer, labels=native.labels)
     sweep.check(terms, counts_replicas=native.native and not local)
     wei = None if budget is None else amount_option(budget, "--budget")
-    options = terms.options(seed=seed, public=public, logs=logs)
-    options["max_running"] = sweep.jobs
+    options = terms.options(seed=seed, public=public, logs=logs, max_running=sweep.jobs)
     options["allow"] = allowed = parse_allow(allow)
     halt = sweep.halt
     input_format = formats.parse(files.map_file, allowed)

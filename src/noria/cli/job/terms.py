@@ -123,7 +123,9 @@ class JobTermOptions:
     ] = None
     node: NodeOption = None
 
-    def options(self, *, seed: int | None, public: bool, logs: bool = False) -> JobOptions:
+    def options(
+        self, *, seed: int | None, public: bool, logs: bool = False, max_running: int | None = None
+    ) -> JobOptions:
         """Return the executor's options, or raise `BadArgument`."""
         if self.confidence is not None and self.replicas is not None:
             raise BadArgument("--confidence sets the number of replicas: remove --replicas")
@@ -147,6 +149,7 @@ class JobTermOptions:
             "fuel_limit": None if self.fuel is None else parse_fuel(self.fuel),
             "seed": seed,
             "logs": logs,
+            "max_running": max_running,
             "public": public or None,
             "confidential": rule_option(self.confidential, "--confidential"),
         }
