@@ -33,7 +33,10 @@ SIGNS: Final = (
     *(b"uuid1", b"uuid6", b"uuid7", b"sqlite", b"sched", b"cookie", b"statsmodels", b"getpid"),
     *(b"import_module", b"__import__"),
 )
-"""Code reaches the date or the local zone only through a name that contains one of these words."""
+"""Code reaches the date or the local zone only through a name that contains one of these words.
+
+They also decide the records of an oracle's computations, so a change would make stored ones unverifiable.
+"""
 CLOCK_FUEL: Final = 2 * 10**7
 """Covers the guest. An oracle's function gets it beside its limit, because a published limit cannot grow."""
 SPREAD_NS: Final = 10**8

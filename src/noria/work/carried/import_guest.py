@@ -1,7 +1,8 @@
 """Stand in for the modules that the user's code imports inside ``try``, and that cannot be sent.
 
 Such an import succeeds on the user's machine, so it must succeed in the call too. Otherwise the call would
-silently take its fallback. Only a use of the module fails. Unit ids depend on the text of `stand_in`.
+silently take its fallback. Only a use of the module fails. Code that asks ``find_spec`` instead of importing is
+watched too. Unit ids depend on the text of each function.
 """
 
 from typing import Any
@@ -50,3 +51,21 @@ def stand_in(modules: Any) -> None:  # noqa: D103
 
     vars(guarded)["absent"] = absent
     vars(builtins)["__import__"] = guarded
+
+
+def watch_specs(modules: Any) -> None:  # noqa: D103
+    import sys
+    from importlib import machinery, util
+
+    names = vars(util)
+    plain = names.setdefault("plain_find_spec", names["_find_spec"])
+    miss = globals()["_noria_miss"]
+
+    def find(name: str, path: Any) -> Any:
+        return plain(name, path) or miss("module", name)
+
+    # The code may already hold `find_spec` itself, which calls this.
+    names["_find_spec"] = find
+    for name in modules:
+        held = vars(type(sys))["__dict__"].__get__(sys.modules[name])
+        held["__spec__"] = held["__spec__"] or machinery.ModuleSpec(name, None, is_package="__path__" in held)

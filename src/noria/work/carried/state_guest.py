@@ -244,21 +244,3 @@ def name_redefined() -> None:  # noqa: D103
 
     program.plain_class_name = plain
     program.class_name = class_name
-
-
-def watch_specs(modules: Any) -> None:  # noqa: D103
-    import sys
-    from importlib import machinery, util
-
-    names = vars(util)
-    plain = names.setdefault("plain_find_spec", names["_find_spec"])
-    miss = globals()["_noria_miss"]
-
-    def find(name: str, path: Any) -> Any:
-        return plain(name, path) or miss("module", name)
-
-    # The code may already hold `find_spec` itself, which calls this.
-    names["_find_spec"] = find
-    for name in modules:
-        held = vars(type(sys))["__dict__"].__get__(sys.modules[name])
-        held["__spec__"] = held["__spec__"] or machinery.ModuleSpec(name, None, is_package="__path__" in held)

@@ -181,7 +181,7 @@ def _watchers(summary: CaptureSummary, lookups: set[CodeBehaviour]) -> list[Watc
     if _seeks_modules(graph):
         modules = [name for name in sorted(graph.module_steps) if name in sys.modules]
         if is_new(graph, "specs", *modules):
-            found.append((GUEST(state_guest.watch_specs), modules))
+            found.append((GUEST(import_guest.watch_specs), modules))
     if found and is_new(graph, "report"):
         found.insert(0, (GUEST(state_guest.report),))
     return found
