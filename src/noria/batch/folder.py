@@ -219,7 +219,7 @@ class UnitFolder:
         assert self._script is not None
         called = script.function(name, self._home)
         self._reads_clock = script.may_read_clock
-        VersionReport(NATIVE_SCRIPTS).add(called.versions)
+        VersionReport(NATIVE_SCRIPTS, self.allowed).add(called.versions)
         lookups = self._lookups or ExecutorFiles(allowed=self.allowed).lookups
         is_placed = bool(self._home) and ELSEWHERE not in self._home
         if not is_placed and any("__file__" in text for _, text in script.sources.values()):

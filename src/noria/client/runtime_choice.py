@@ -62,7 +62,7 @@ class RuntimeChoice:
         self.name: str | None = None
         self.given = runtime if isinstance(runtime, Runtime) else None
         self.bundle = b""
-        self.versions = VersionReport(NATIVE_CALLS)
+        self.versions = VersionReport(NATIVE_CALLS, setup.allowed)
         self.options = CaptureOptions(setup=setup, is_seeded=is_seeded, values_bytes_max=values_bytes_max)
         self.own: frozenset[str] = frozenset()
         self._guest = STANDARD.with_folder() if has_folder else STANDARD

@@ -1,6 +1,7 @@
 """Each way into the sandbox names the libraries whose versions differ."""
 
 import importlib
+import re
 import sys
 import warnings
 from importlib import metadata
@@ -24,9 +25,11 @@ from noria.functions.capture import versions
 from noria.functions.capture.origins import science_packages
 from noria.functions.capture.recipes import guest_function
 from noria.functions.capture.scripts import read_script
+from noria.functions.capture.versions import VersionReport, compare_versions
 from noria.functions.captured import capture
 from noria.functions.results.decode import decode_result
 from noria.oracle.computations.authoring import function_source
+from noria.primitives.differences import Allowed
 from noria.work.carried import checks_guest
 from noria.work.frequency_names import with_present_name
 from noria.work.guest.container import Raised, pack_raised
@@ -221,3 +224,10 @@ def test_the_tables_describe_the_runtime(science):
     for module in pythons.keys() - versions.ALIKE.keys():
         oldest = versions.PYTHON_MIN.get(module, (3, 11))
         assert ".".join(map(str, oldest)) in SpecifierSet(pythons[module]), module
+
+
+def test_allow_accepts_another_version_without_a_warning(old_pandas):
+    report = VersionReport(allowed=Allowed.of([LibraryVersionDiffers]))
+    with warnings.catch_warnings(action="error"):
+        report.add(compare_versions(["pandas"]))
+    assert re.search(BOTH, report.lines()[0])

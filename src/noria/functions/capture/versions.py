@@ -17,6 +17,7 @@ from functools import cache, lru_cache
 from typing import Final
 
 from noria.functions.capture.origins import science_packages
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.voice import warn
 
@@ -284,14 +285,16 @@ def _remedies(pairs: list[VersionPair], alternative: str) -> str:
 class VersionReport:
     """Warns once of each version that differs in a job, and keeps them all for its closing lines."""
 
-    def __init__(self, alternative: str = "") -> None:
+    def __init__(self, alternative: str = "", allowed: Allowed = NOTHING_ALLOWED) -> None:
         self.pairs: set[VersionPair] = set()
+        self._is_allowed = LibraryVersionDiffers.__name__ in allowed
         self._alternative = alternative
 
     def add(self, pairs: frozenset[VersionPair]) -> None:
         """Warn of the new ones. If a filter makes that an error, it refuses each later call too."""
         for text in version_warnings(pairs - self.pairs, self._alternative):
-            warn(text, LibraryVersionDiffers)
+            if not self._is_allowed:
+                warn(text, LibraryVersionDiffers)
         self.pairs |= pairs
 
     def lines(self) -> list[str]:
