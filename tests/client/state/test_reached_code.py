@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from noria import Pool, SandboxWarning
+from noria import LocalExecutor, Pool, SandboxWarning
 from noria.client.maps.reading import read_all
 
 pytestmark = pytest.mark.slow
@@ -46,13 +46,19 @@ def test_a_pool_warns_of_a_changed_global(shape, executor, load):
 
 
 @pytest.mark.parametrize(("line", "shape"), list(enumerate(SHAPES.values())), ids=SHAPES)
-def test_a_call_warns_of_the_times_of_files(line, shape, executor, load, tmp_path, monkeypatch):
+def test_a_call_does_not_silently_use_the_times_of_files(line, shape, executor, load, tmp_path, monkeypatch):
     # An executor warns only once of equal code on the same line.
     study = load("\n" * 20 * line + HEAD + shape)
     monkeypatch.chdir(tmp_path)
     Path("data.txt").touch()
-    with pytest.warns(SandboxWarning, match="uses getctime"):
-        assert executor.submit(study.work, Path("data.txt")).result() == 1
+    if isinstance(executor, LocalExecutor):
+        study.RATE = 0
+        # The shared executor keeps the current folder of its first call.
+        with LocalExecutor() as own, pytest.raises(SandboxWarning, match="uses the time of a sent file"):
+            own.submit(study.work, Path("data.txt")).result()
+    else:
+        with pytest.warns(SandboxWarning, match="uses getctime"):
+            assert executor.submit(study.work, Path("data.txt")).result() == 1
 
 
 @each_shape

@@ -1,8 +1,8 @@
 """Stand in for the modules that the user's code imports inside ``try``, and that cannot be sent.
 
 Such an import succeeds on the user's machine, so it must succeed in the call too. Otherwise the call would
-silently take its fallback. Only a use of the module fails. Code that asks ``find_spec`` instead of importing is
-watched too. Unit ids depend on the text of each function.
+silently take its fallback. Only a use of the module fails. Code that asks ``find_spec`` instead of
+importing is watched too. Unit ids depend on the text of each function.
 """
 
 from typing import Any
