@@ -260,11 +260,12 @@ def test_a_result_has_the_class_that_was_sent(kernel):
     assert kernel.run("type(old) is type(point), type(new) is Point") == "(True, True)"
 
 
-def test_a_variable_of_env_arrives_or_is_named(kernel):
+def test_a_variable_of_the_notebook_fails_the_call_that_reads_it(kernel):
     kernel.run("%env TRAINING_MODE=fast")
     kernel.run("import os\ndef mode():\n    return os.environ.get('TRAINING_MODE', 'slow')")
     output = kernel.output("executor.submit(mode).result()")
-    assert output.value == "'fast'" or "TRAINING_MODE" in output.printed
+    assert output.error == "SandboxWarning"
+    assert "TRAINING_MODE" in output.traceback
 
 
 def test_a_traceback_shows_the_failing_line_and_its_cell(kernel):

@@ -5,12 +5,13 @@ After a change of the runtime, record them again with ``python -m tests.science.
 
 import hashlib
 import json
-import warnings
 from pathlib import Path
 
 from noria.functions.captured import SCIENCE as SCIENCE_MODULES
 from noria.functions.captured import capture
 from noria.functions.results.decode import decode_result
+from noria.functions.results.notices import split_notices
+from noria.primitives.differences import Allowed
 from noria.work.runtimes import SCIENCE, installed
 from tests.science.units import FUEL_LIMIT, load
 
@@ -90,11 +91,11 @@ def patched_computation():
 
 
 def measure_patched(program):
-    """Measure a unit that loads most patches and warns. It has no record, because the patches may change."""
+    """Measure a unit that loads most patches and has notices. It has no record, as the patches may change."""
     outcome = program.run(capture(patched_computation, SCIENCE_MODULES).call().archive, FUEL_LIMIT)
-    with warnings.catch_warnings(record=True, action="always") as heard:
-        assert decode_result(outcome.output)[0] == sum(rank**2 for rank in range(70_000))
-    assert heard
+    values = decode_result(outcome.output, allowed=Allowed.of("SandboxWarning"))
+    assert values[0] == sum(rank**2 for rank in range(70_000))
+    assert split_notices(outcome.output)[0]
     return measurement(outcome.output, outcome.fuel)
 
 
