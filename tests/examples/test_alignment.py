@@ -36,7 +36,7 @@ SMALL_SCORES = [
     Comparison("LUXC_VIBHA", "LUXC_ALIFS", 452),
     Comparison("LUXC_ALIFS", "LUXC_ALIFS", 630),
 ]
-SMALL_FUEL = {"62be76632cc4217b": 1_750_801_793}
+SMALL_FUEL = {"62be76632cc4217b": 1_750_878_082}
 """Keyed by runtime id. Record new values if the runtime, the fuel rules or the archive change."""
 
 

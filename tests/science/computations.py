@@ -7,10 +7,12 @@ import hashlib
 import json
 from pathlib import Path
 
+import pytest
+
 from noria.functions.captured import SCIENCE as SCIENCE_MODULES
 from noria.functions.captured import capture
 from noria.functions.results.decode import decode_result
-from noria.functions.results.notices import split_notices
+from noria.functions.results.notices import SandboxWarning
 from noria.primitives.differences import Allowed
 from noria.work.runtimes import SCIENCE, installed
 from tests.science.units import FUEL_LIMIT, load
@@ -95,7 +97,8 @@ def measure_patched(program):
     outcome = program.run(capture(patched_computation, SCIENCE_MODULES).call().archive, FUEL_LIMIT)
     values = decode_result(outcome.output, allowed=Allowed.of("SandboxWarning"))
     assert values[0] == sum(rank**2 for rank in range(70_000))
-    assert split_notices(outcome.output)[0]
+    with pytest.raises(SandboxWarning):
+        decode_result(outcome.output)
     return measurement(outcome.output, outcome.fuel)
 
 

@@ -42,7 +42,7 @@ def work(number, seconds):
     return text
 
 how = sys.argv[1]
-options = {"detach": "1h"} if how == "detached" else {}
+options = {"allow": ["FileNotSent"]} | ({"detach": "1h"} if how == "detached" else {})
 with NativeExecutor(resume="sweep", time_limit="1m", memory="256 MiB", **options) as executor:
     count, seconds = (1, 3) if how == "kept" else (3, 0)
     futures = [executor.submit(work, number, seconds) for number in range(count)]

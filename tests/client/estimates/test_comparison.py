@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from noria import LocalExecutor, SandboxWarning
+from noria import LocalExecutor
 from noria.client.errors import OutOfFuel
 from noria.client.estimates import comparison
 from noria.client.estimates.comparison import SampleCall, compare_calls
@@ -139,10 +139,9 @@ def test_an_estimate_compares_if_asked(monkeypatch: pytest.MonkeyPatch) -> None:
         same = executor.estimate(tasks.spin, iter([10, 20]), compare=True)
         assert same.calls == 2
         assert str(same).endswith("2 results compared with this interpreter: all equal")
-        with pytest.warns(SandboxWarning, match="COMPARED"):
-            other = executor.estimate(setting, [1], compare=True)
+        other = executor.estimate(setting, [1], compare=True)
         assert other.comparison is not None
-        assert "'yes' here, None in the sandbox" in str(other)
+        assert "SandboxWarning: a call read the environment variable COMPARED" in str(other)
         failed = executor.estimate(tasks.fail, [0, 1], compare=True)
         assert failed.comparison is not None
         assert failed.comparison.differences == ()
