@@ -115,7 +115,7 @@ def test_plain_calls_get_the_patches_once_the_job_uses_science(scientific):
     def square(value):
         return int(eval("__import__('numpy').arange(70_000).argmax() ** 2"))
 
-    with executor(runtime=None, miners=2) as made:
+    with executor(runtime=None, miners=2, allow=[SandboxWarning]) as made:
         assert list(made.map(square, [np.ones(1), 0], chunksize=1)) == [69_999**2] * 2
         with pytest.warns(SandboxWarning, match="lacks the patches"):
             made.submit_archive("abs", capture(abs).call((-1,)).archive, id).result()

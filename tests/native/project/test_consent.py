@@ -61,7 +61,7 @@ def test_consent_is_given_and_withdrawn_for_one_user(computer: Computers, tmp_pa
 
     laptop.output("use", line)
     result, said = run_script()
-    assert (result, said.count(NO_CONSENT)) == ("False\n", 1), said
+    assert (result, said.count(NO_CONSENT), "FileNotSent" in said) == ("", 1, True), said
     answer(laptop, b"y\n", "use", line)
     result, said = run_script()
     assert (result, " has read 1 file, 4 bytes" in said) == ("seen\n", True), said
