@@ -184,6 +184,7 @@ class NativeFunction:
         sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if self._is_pool else fn
         self._function = pickle_long_first(sent, self.name, self._builder.origins)
         self._diagnostics = diagnostics
+        self._environment = frozenset(os.environ)
         _check_initargs(self._builder, self._builder.notices.refuse)
         self._parcels: list[Parcel] = []
         """The values whose code is in the image."""
@@ -278,6 +279,7 @@ class NativeFunction:
             self._builder,
             self.name,
             image.data.left,
+            self._environment,
             self._diagnostics,
             image.needs.requirements,
             code=image.reach.code,
@@ -454,6 +456,7 @@ def _decode(
     builder: ImageBuilder,
     name: str,
     left: list[str],
+    environment: frozenset[str],
     diagnostics: Diagnostics,
     requirements: Requirements,
     stdout: bytes,
@@ -463,7 +466,7 @@ def _decode(
 ) -> Any:
     diagnostics.forward(report.text)
     check_lookups(report.files().inputs([]) if left else [], left, builder, has_raised=has_raised(stdout))
-    check_misses(report.misses, builder, name, has_raised=has_raised(stdout))
+    check_misses(report.misses, builder, name, environment, has_raised=has_raised(stdout))
     try:
         return decode_output(stdout, folders=builder.origins.code_folders, **options)
     except (ImportError, NameError) as error:

@@ -92,6 +92,17 @@ def test_only_a_call_that_reads_a_variable_of_this_process_fails(make, monkeypat
         assert executor.submit(price, 100).result() == 100
 
 
+def test_a_variable_counts_as_it_was_when_the_call_was_submitted(make, monkeypatch):
+    with make() as executor:
+        before = executor.map(price, [100] * 20, chunksize=1, buffersize=1)
+        monkeypatch.setenv("RATE", "3")
+        assert list(before) == [100] * 20
+        during = executor.map(price, [0] * 20 + [100], chunksize=1, buffersize=1)
+        monkeypatch.delenv("RATE")
+        with pytest.raises(SandboxWarning, match="RATE"):
+            list(during)
+
+
 @pytest.mark.parametrize("make", ["jail"], indirect=True)
 def test_a_call_fails_if_its_shell_reads_a_variable_of_this_process(make, monkeypatch):
     def shell(command):

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import abc
 import errno
+import os
 import re
 import sys
 import threading
@@ -241,6 +242,8 @@ class FunctionCapture:
     """The names that the function's walk has searched modules for."""
     present: Mapping[str, frozenset[str]] = state(dict, inherit=dict, truncate=False)
     """The names of each searched module's globals at the end of the function's walk."""
+    environment: frozenset[str] = state(frozenset, inherit=same, truncate=False)
+    """The names of this process's variables at that time, if the function may miss one."""
 
     def __post_init__(self) -> None:
         self.seen = Seen(self.hints.shared)
@@ -592,7 +595,9 @@ class FunctionCapture:
             self.drain()
 
     def note_searched_modules(self) -> None:
-        """Prepare `was_absent` at the end of the function's walk."""
+        """Note at the end of the function's walk what exists, because no call can miss anything later."""
+        if ("environment",) in self.carried:
+            self.environment = frozenset(os.environ)
         searched = {module.__name__: vars(module) for module, _ in self.module_values}
         if self.has_lookups:
             searched |= {source.home: source.names for source in self.sources}

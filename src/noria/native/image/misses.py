@@ -31,8 +31,17 @@ REPEATED: Final = (
 )
 
 
-def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *, has_raised: bool) -> None:
+def check_misses(
+    missed: Sequence[Miss],
+    builder: ImageBuilder,
+    function: str,
+    environment: frozenset[str],
+    *,
+    has_raised: bool,
+) -> None:
     """Fail a call that has used something false, and warn of the misses that may have changed its result.
+
+    `environment` names the variables that this process had when the call was submitted.
 
     Raises
     ------
@@ -106,7 +115,7 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 "if later calls need the file, write it below Path.home(), or do not cache the function"
             )
         elif kind == misses.VARIABLE:
-            builder.notices.check_variable(name, has_raised=has_raised)
+            builder.notices.check_variable(name, environment, has_raised=has_raised)
         elif kind == misses.PROCESS_ID:
             builder.notices.warn_of_process_id(name, reason)
 

@@ -80,14 +80,14 @@ class ImageWarnings:
         if count.isdecimal() and int(count) < len({(one.name, one.value) for one in plugins}):
             self.warn(missing_plugins(plugins))
 
-    def check_variable(self, name: str, *, has_raised: bool) -> None:
-        """Fail a call that has read a variable which only this process has.
+    def check_variable(self, name: str, environment: frozenset[str], *, has_raised: bool) -> None:
+        """Fail a call that has read a variable which only this process had, in its `environment`.
 
         An empty name says that the call has copied its environment, and reading a copy leaves no trace.
         """
         for one in [name] if name else sorted(self._named_variables):
             is_own = WORKERS_OWN.fullmatch(one) or one in self._given
-            if one.isprintable() and one in os.environ and not is_own:
+            if one.isprintable() and one in environment and not is_own:
                 message = f"a call reads ${one}, which it lacks: pass it with env=, or as an argument"
                 self.refuse(message, has_raised=has_raised)
 

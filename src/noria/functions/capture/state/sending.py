@@ -213,10 +213,11 @@ def _own_variables(walks: list[FunctionCapture]) -> frozenset[str]:
         if one.uses.reads.variables or CodeBehaviour.ANY_VARIABLE in one.uses.reads.behaviours
     ]
     own = [reads for is_users, reads in readers if is_users]
+    names = walks[0].environment or frozenset(os.environ)
     if len(own) == len(readers) or any(CodeBehaviour.ANY_VARIABLE in one.behaviours for one in own):
         # A call has a home folder of its own, and what it misses there counts as a file.
-        return frozenset(os.environ) - {"HOME"}
-    return frozenset(name for one in own for name in one.variables if name in os.environ)
+        return names - {"HOME"}
+    return frozenset(name for one in own for name in one.variables if name in names)
 
 
 def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> UnsentState:
