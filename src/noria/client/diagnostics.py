@@ -147,7 +147,7 @@ def _handle(
 
 
 def _loggers_from(name: str) -> Iterator[logging.Logger]:
-    """Yield a logger and those above it, if they exist. `getLogger` would keep each name for ever."""
+    """Yield the existing loggers from this name upwards. `getLogger` would create one for any name."""
     while name:
         if isinstance(logger := logging.root.manager.loggerDict.get(name), logging.Logger):
             yield logger

@@ -556,7 +556,8 @@ class NativeFuture(NetworkFuture[T]):
             # A later job could save a result for which this disk has had no room.
             self._is_kept = call.is_resumable and error.errno in FULL
             raise
-        self._saved, self._kept_folder = saved | files.kept_paths, project.kept or files.kept_folder
+        self._saved = saved | files.kept_paths
+        self._kept_folder = project.kept or files.kept_folder
 
     def _save_outputs(self, expected: ExpectedOutputs, stamps: Mapping[str, Stamp], call: Call) -> None:
         result = self._known()

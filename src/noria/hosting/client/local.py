@@ -81,7 +81,7 @@ class LocalApp:
             self._on_log(await warning_of_draws(self._runner, self.position, self))
 
     async def check_memory(self, name: str) -> None:
-        """Raise `CannotHost` if a request on trial changes memory that is no cache."""
+        """Raise `CannotHost` if a trial request stores data in memory, where it would be lost."""
         try:
             async with self._turn, asyncio.timeout(VISITS_SECONDS):
                 loss = await TrialVisitor(name, self._runner, self.position, self).find_loss()

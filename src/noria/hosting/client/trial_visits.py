@@ -119,7 +119,7 @@ class TrialVisitor:
         return self._written[chunk] if chunk in self._written else self._chunks.read(chunk)
 
     async def find_loss(self) -> str:
-        """Describe a request whose change to memory is no cache, if any. `TimeoutError` means unknown."""
+        """Describe a request that stores more than a cache in memory. `TimeoutError` means unknown."""
         hints = self._hints
         paths = list(dict.fromkeys(prefix + path for prefix in hints.prefixes for path in hints.paths))
         for _ in range(ROUNDS_MAX):

@@ -118,7 +118,8 @@ class ProjectReturn:
     def _is_exempt(self, sent: Folder, path: str) -> bool:
         """Return whether a path is a result of the calls, or a link whose target was sent in its place."""
         name = os.path.relpath(path, self.base)
-        output, places = self.files.output, self.files.places
+        output = self.files.output
+        places = self.files.places
         is_output = output is not None and Path(path).is_relative_to(output.path)
         if is_output or (places is not None and places.covers(name)):
             return True
