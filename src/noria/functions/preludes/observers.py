@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 from noria.functions.capture import archive
 from noria.functions.capture.analysis.edits import ERRNO
@@ -24,6 +24,19 @@ FLOAT_CHECKS: Final = ("errstate", "seterr", "simplefilter", "filterwarnings", "
 """The words that bring `float_guest`. Without it, any check of floats fails its call."""
 
 
+class _Observation(NamedTuple):
+    """What one unit observes. Each field that is not empty brings a guest."""
+
+    modules: frozenset[str]
+    subjects: frozenset[str]
+    loggers: object
+    filters: tuple[object, ...]
+    drawing: frozenset[str]
+    orders: tuple[SentOrder, ...]
+    reads_errors: bool
+    checks_floats: bool
+
+
 def observed(
     call: Call,
     subjects: frozenset[str],
@@ -37,7 +50,9 @@ def observed(
     """
     words = _words_in_head(call.pieces[0]) | _words_in(call.pieces[-1] if any(call.code.arguments) else b"")
     checks_floats = call.runtime != STANDARD.runtime and not words.isdisjoint(FLOAT_CHECKS)
-    wanted = call.changeable, subjects, call.loggers, filters, drawing, orders, ERRNO in words, checks_floats
+    wanted = _Observation(
+        call.changeable, subjects, call.loggers, filters, drawing, orders, ERRNO in words, checks_floats
+    )
     if not any(wanted):
         return call
     steps = partial(_steps, wanted, call.setup.initializer is not None)
@@ -63,7 +78,7 @@ _words_in_head: Final = lru_cache(maxsize=4)(_words_in)
 
 
 @lru_cache(maxsize=64)
-def _steps(wanted: tuple[Any, ...], has_initializer: bool, first: int, *, installs: bool) -> tuple[Step, ...]:
+def _steps(wanted: _Observation, has_initializer: bool, first: int, *, installs: bool) -> tuple[Step, ...]:
     """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
     modules, subjects, loggers, filters, drawing, orders, reads_errors, checks_floats = wanted
     steps: tuple[Step, ...] = ()
