@@ -18,9 +18,10 @@ from noria.primitives.internet.credentials import credential_in
         "noria-ticket-1,/ip4",
     ],
 )
-def test_a_token_is_refused(tmp_path, token):
+@pytest.mark.parametrize("before", [0, 20_000, 2**21 - 12, 2_500_000])
+def test_a_token_is_refused(tmp_path, token, before):
     path = tmp_path / "settings.yaml"
-    path.write_text(f"access: {token}\n")
+    path.write_text(" " * before + f"access: {token}\n")
     with pytest.raises(CannotTravel, match=r"settings\.yaml.*seems to hold") as caught:
         ExecutorFiles().call(None, [path])
     assert token not in str(caught.value)

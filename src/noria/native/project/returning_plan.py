@@ -16,7 +16,6 @@ import msgspec
 
 from noria.client.files.delivery.transaction import PathStep, narrowed_mode, read_below
 from noria.client.files.diagnostics.missing import PARTS_MAX
-from noria.client.files.inputs.selection import SEARCHED_BYTES
 from noria.client.files.output import Streamed
 from noria.client.files.spellings import are_one, contrast, folded
 from noria.jail.protocol.project import PathChange
@@ -187,9 +186,7 @@ class ReturnPlan:
             problem = rules.link_problem(path, target, self._origin(goal))
         elif not problem and (is_edit or change.is_in_place) and status and not stat.S_ISREG(status.st_mode):
             problem = "" if is_folder or (change.kind == "touch" and stat.S_ISLNK(status.st_mode)) else BEHIND
-        elif (
-            not problem and change.kind == "append" and former and rules.holds_secret(former, SEARCHED_BYTES)
-        ):
+        elif not problem and change.kind == "append" and former and rules.holds_secret(former, at_end=True):
             # A key or a token is known by its length, so one more byte would make its file pass for data.
             problem = EXPOSES
         is_used = change.kind == "append" or (change.kind == "file" and change.is_in_place and former == path)

@@ -20,8 +20,8 @@ from typing import Final
 
 from noria.client.files.declared import DeclaredOutputs, could_be_imported, is_reserved
 from noria.client.files.delivery.backups import Backups, digest_of, is_open_for_writing
-from noria.client.files.delivery.transaction import read_below, status_at
-from noria.client.files.inputs.selection import ENVIRONMENT_MARKS, secret_in
+from noria.client.files.delivery.transaction import read_below, read_end, status_at
+from noria.client.files.inputs.selection import ENVIRONMENT_MARKS, OVERLAP_BYTES, secret_in
 from noria.client.files.inputs.withheld import IGNORE_FILE
 from noria.client.files.partials import is_partial
 from noria.client.files.places import WHOLE, WrittenPlaces
@@ -170,13 +170,15 @@ class ReturnRules:
         """Return whether a root or the current folder would go with a path."""
         return any(f"{each}/".startswith(f"{path}/") for each in (str(self._base), *self._source.disk.roots))
 
-    def holds_secret(self, path: str, size_max: int = sys.maxsize) -> bool:
-        """Return whether a file's content is withheld, or cannot be examined."""
+    def holds_secret(self, path: str, *, at_end: bool = False) -> bool:
+        """Return whether a file's start, or its end, is withheld or cannot be examined."""
         status = self.status(path)
-        if status is None or not stat.S_ISREG(status.st_mode) or status.st_size > size_max:
+        if status is None or not stat.S_ISREG(status.st_mode):
             return False
         with suppress(OSError):
-            return bool(secret_in(path, next(read_below(*self.locate(path) or (b"", b"")), b"")))
+            place = self.locate(path) or (b"", b"")
+            piece = read_end(*place, OVERLAP_BYTES) if at_end else next(read_below(*place), b"")
+            return bool(secret_in(path, piece))
         return True
 
     def is_own_backup(self, path: str, status: os.stat_result) -> bool:

@@ -476,6 +476,13 @@ def read_below(root: bytes, path: bytes, piece_bytes: int = CHUNK_BYTES) -> Iter
         yield from iter(partial(file.read, piece_bytes), b"")
 
 
+def read_end(root: bytes, path: bytes, size: int) -> bytes:
+    """Return up to `size` bytes from the end of a regular file below a root."""
+    with _file(root, path) as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - size))
+        return file.read(size)
+
+
 @contextmanager
 def _opened(root: bytes, path: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the open folder of a path, and its last name."""

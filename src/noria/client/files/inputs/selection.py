@@ -26,10 +26,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from noria._core import find_bytes
 from noria.client.files.errors import refusal
 from noria.client.files.inputs.ignored import IgnoredPaths, repository_top
 from noria.functions.capture.secret_values import secrets_for_files
-from noria.primitives.internet.credentials import credential_in
+from noria.primitives.internet.credentials import credential_in, has_form
 
 ENVIRONMENT_MARKS: Final = ("pyvenv.cfg", "conda-meta")
 NODE_MARKS: Final = (
@@ -38,11 +39,9 @@ NODE_MARKS: Final = (
     ("chain.json", "store/"),
 )
 """What the folders of a local network, of a miner or a group's member, and of a node contain."""
-SEARCHED_BYTES: Final = 16 << 10
-"""Tokens lie in small files of settings, and searching all data for them would slow the hashing."""
 OVERLAP_BYTES: Final = 8 << 10
 """A secret of up to this length is found across the border of two chunks. It covers a large RSA key."""
-PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(?:\s|\\[rn])+[A-Za-z0-9+/]")
+PEM_KEY: Final = b"-----BEGIN ", rb"[A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(?:\s|\\[rn])+[A-Za-z0-9+/]"
 KEY_STORE: Final = (re.compile(rb"\A\s*[{[]"), re.compile(rb'"[cC]rypto"\s*:'), re.compile(rb'"kdf"\s*:'))
 RAW_KEY: Final = re.compile(rb"\s*(0x)?[0-9a-fA-F]{64}\s*")
 CERTAIN: Final = ("a private key", "a key store")
@@ -126,11 +125,14 @@ def secret_in(path: str, start: bytes, own: Mapping[bytes, str] | None = None) -
     if RAW_KEY.fullmatch(start) and "key" in path.rpartition("/")[2].lower():
         return "a key"
     own = secrets_for_files() if own is None else own
-    return secret_in_piece(start, own) or credential_in(start[:SEARCHED_BYTES])
+    return secret_in_piece(start, own)
 
 
 def secret_in_piece(piece: bytes, own: Mapping[bytes, str]) -> str | None:
     """Name a secret that counts anywhere in a file. Pieces must overlap by `OVERLAP_BYTES`."""
-    if PEM_KEY.search(piece):
+    if has_form(piece, *PEM_KEY):
         return CERTAIN[0]
-    return next((f"the value of your variable {name}" for value, name in own.items() if value in piece), None)
+    for value, name in own.items():
+        if find_bytes(piece, value) is not None:
+            return f"the value of your variable {name}"
+    return credential_in(piece)
