@@ -28,7 +28,17 @@ def test_a_token_is_refused(tmp_path, token, before):
 
 
 @pytest.mark.parametrize(
-    "text", [b"AKIA" + b"LV" * 8, b"xAKIA" + b"A2" * 8, b"db://me:${PASSWORD}@db", b"http://a.test:80/b@c"]
+    "text",
+    [
+        *(b"AKIA" + b"LV" * 8, b"xAKIA" + b"A2" * 8, b"AKIAIOSFODNN7EXAMPLE"),
+        *(b"db://me:${PASSWORD}@db", b"http://a.test:80/b@c"),
+        *(b"task-proj-" + b"a" * 48, b"Qghp_" + b"a" * 36),
+    ],
 )
 def test_similar_data_is_no_token(text):
     assert credential_in(text) is None
+
+
+@pytest.mark.parametrize("token", [b"ghp_" + b"a" * 36, b"hf_" + b"a" * 34, b"sk-proj-" + b"a" * 48])
+def test_a_token_is_found_in_a_line_of_a_notebook_s_output(token):
+    assert credential_in(rb'"text": "logged in\n%b\n"' % token)

@@ -67,6 +67,8 @@ FUEL_LIMIT: Final = 6 * 10**9
 IDLE_SECONDS: Final = 7 * 86_400.0
 BUSY_SECONDS: Final = 900.0
 """How long figures are kept. Those of busy machines show only the speed that was free at that time."""
+VAGUE_WORKERS: Final = 16
+"""A machine of unknown size lengthens the units like a large workstation. More would make them too dear."""
 KEPT_MAX: Final = 8
 """So many measurements are kept, because different machines are awake at different times."""
 TURN_SECONDS: Final = 180.0
@@ -180,7 +182,7 @@ class GroupSpeeds:
     async def _measure(self, awake: Mapping[Address, AwakeMachine], users: JobConfig) -> Measurement:
         runtime = pinned(RUNTIME).program_id
         program = JobProgram(runtime, True, installed_source(runtime))
-        scale = scale_for([each.workers for each in awake.values()])
+        scale = scale_for([VAGUE_WORKERS if each.is_vague else each.workers for each in awake.values()])
         function = await asyncio.to_thread(capture, guest_function(_timing_call))
         units = TimingUnits(
             runtime,

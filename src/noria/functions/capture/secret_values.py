@@ -31,6 +31,8 @@ URL_WITH_PASSWORD: Final = re.compile(r"://[^/:@\s]*:([^/@\s]+)@")
 LENGTH_MIN: Final = 6
 """A shorter value, such as ``true``, occurs in any call by chance."""
 WORD_LENGTH_MAX: Final = 15
+NAMES_IN_CODE: Final = (b"password", b"passwd", b"secret", b"secrets")
+"""Ordinary code has ``password=password`` and ``password=secrets.token_hex()``."""
 
 
 def secret_variables() -> dict[str, str]:
@@ -98,8 +100,7 @@ def _patterns(secret: str) -> list[bytes]:
 
 
 def _as_password(word: bytes) -> list[bytes]:
-    # Ordinary code has ``password=password`` and ``password=secrets.token_hex()``.
-    return [b":%s@" % word] + ([] if SECRET.search(word.decode()) else [b"password=" + word])
+    return [b":%s@" % word] + ([] if word in NAMES_IN_CODE else [b"password=" + word])
 
 
 def _is_word(data: bytes) -> bool:

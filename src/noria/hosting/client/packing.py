@@ -270,15 +270,16 @@ def _refuse_ignored_pages(folder: Path, own: Iterable[str], named: Sequence[str]
     # Judged from the site itself, a pattern that covers all of it would not count. Git finds outer lists.
     top = real.parent if repository_top(real) else outermost_list(real) or real.parent
     here = Path.cwd()
+    any_name = str(real / "\1")
     try:
         # A list that covers the whole project, such as ``*`` in a home folder, marks no build.
         if top in here.parents and here in real.parents and IgnoredPaths(top).among([str(here)]):
             top = here
-        found = IgnoredPaths(top).among([str(real), *map(str, paths)])
+        found = IgnoredPaths(top).among([str(real), any_name, *map(str, paths)])
     except CannotTravel as error:
         raise CannotHost(f"cannot send {folder}: {error.reason}; {error.remedy}") from error
     # A pattern such as ``dist/*`` covers all files, but not their folder.
-    if str(real) in found or all(str(path) in found for path in paths):
+    if str(real) in found or found.issuperset([any_name, *map(str, paths)]):
         return
     unnamed = (path for path in paths if str(path) in found and rule.named.isdisjoint([path, *path.parents]))
     if ignored := sorted(os.path.relpath(path, real) for path in unnamed):

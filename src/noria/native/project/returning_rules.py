@@ -21,12 +21,13 @@ from typing import Final
 from noria.client.files.declared import DeclaredOutputs, could_be_imported, is_reserved
 from noria.client.files.delivery.backups import Backups, digest_of, is_open_for_writing
 from noria.client.files.delivery.transaction import read_below, read_end, status_at
-from noria.client.files.inputs.selection import ENVIRONMENT_MARKS, OVERLAP_BYTES, secret_in
+from noria.client.files.inputs.selection import ENVIRONMENT_MARKS, OVERLAP_BYTES, FileSearch
 from noria.client.files.inputs.withheld import IGNORE_FILE
 from noria.client.files.partials import is_partial
 from noria.client.files.places import WHOLE, WrittenPlaces
 from noria.client.files.protected import could_shadow
 from noria.client.files.spellings import folded
+from noria.functions.capture.secret_values import secrets_for_files
 from noria.native.project.rules import TOOL_STATE, FolderRules, Standing
 from noria.native.project.source import ProjectSource
 
@@ -171,14 +172,14 @@ class ReturnRules:
         return any(f"{each}/".startswith(f"{path}/") for each in (str(self._base), *self._source.disk.roots))
 
     def holds_secret(self, path: str, *, at_end: bool = False) -> bool:
-        """Return whether a file's start, or its end, is withheld or cannot be examined."""
+        """Return whether any part of a file, or only its end, is withheld or cannot be examined."""
         status = self.status(path)
         if status is None or not stat.S_ISREG(status.st_mode):
             return False
         with suppress(OSError):
             place = self.locate(path) or (b"", b"")
-            piece = read_end(*place, OVERLAP_BYTES) if at_end else next(read_below(*place), b"")
-            return bool(secret_in(path, piece))
+            search = FileSearch(path, secrets_for_files())
+            return any(map(search.add, [read_end(*place, OVERLAP_BYTES)] if at_end else read_below(*place)))
         return True
 
     def is_own_backup(self, path: str, status: os.stat_result) -> bool:

@@ -7,14 +7,20 @@ from typing import Final
 
 from noria._core import find_bytes
 
+
+def _begins_word(size: int) -> bytes:
+    """Return a pattern that holds if the last `size` bytes begin a word, also after an escaped line end."""
+    return rb"(?:(?<![\w-].{%d})|(?<=\\[nt].{%d}))" % (size, size)
+
+
 # The look-behinds rule out chance matches in Base64, and the digit of an AWS key rules out those in protein
 # sequences.
 _FORMS: Final = (
-    ("an AWS access key", b"AKIA", rb"(?<![\w+/]AKIA)(?=[A-Z]{0,15}[2-7])[A-Z2-7]{16}(?![\w+/])"),
-    *(("a GitHub token", b"gh%c_" % letter, rb"[A-Za-z0-9]{36}\b") for letter in b"opsu"),
+    ("an AWS access key", b"AKIA", rb"(?<![\w+/]AKIA)(?=[A-Z]{0,15}[2-7])[A-Z2-7]{16}(?<!EXAMPLE)(?![\w+/])"),
+    *(("a GitHub token", b"gh%c_" % letter, _begins_word(4) + rb"[A-Za-z0-9]{36}\b") for letter in b"opsu"),
     ("a GitHub token", b"github_pat_", rb"\w{82}\b"),
-    ("a Hugging Face token", b"hf_", rb"(?<![\w-]hf_)[A-Za-z]{34}\b"),
-    ("an API key", b"sk-", rb"(?:ant|proj|svcacct)-[\w-]{40}"),
+    ("a Hugging Face token", b"hf_", _begins_word(3) + rb"[A-Za-z]{34}\b"),
+    ("an API key", b"sk-", _begins_word(3) + rb"(?:ant|proj|svcacct)-[\w-]{40}"),
     ("a URL with a password", b"://", rb"[\w.-]{1,64}:(?!password@)[\w%!*+.~-]{8,128}@\w"),
     ("an agent's ticket", b"noria-ticket-1,/", b""),
 )

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from noria.client.files.errors import FileChanged, refusal
-from noria.client.files.inputs.selection import CERTAIN, OVERLAP_BYTES, secret_in, secret_in_piece
+from noria.client.files.inputs.selection import FileSearch
 from noria.primitives.system.descriptors import borrowed_descriptor
 from noria.work.files.manifest import CHUNK_BYTES, Folder
 from noria.work.units.ids import BlobId, blob_id
@@ -125,20 +125,14 @@ def _hash_chunks(
         raise FileChanged(Path(path))
     chunks = []
     done = 0
-    secret = None
-    tail = b""
+    search = FileSearch(path, secrets)
     for offset in range(0, version.size, CHUNK_BYTES):
         data = os.read(descriptor, min(CHUNK_BYTES, version.size - offset))
         chunks.append(blob_id(data))
-        if not offset:
-            secret = secret_in(path, data, secrets)
-            _note_current_folder(chunks[0], data)
-        for piece in (tail + data[:OVERLAP_BYTES], data) if offset else ():
-            # Some senders refuse only a certain secret, so a doubtful one must not end the search.
-            secret = secret if secret in CERTAIN else secret_in_piece(piece, secrets) or secret
-        if secret:
+        if secret := search.add(data):
             _SECRETS[version] = secret
-        tail = data[-OVERLAP_BYTES:]
+        if not offset:
+            _note_current_folder(chunks[0], data)
         done += len(data)
         on_read(len(data))
     if Version.of(os.fstat(descriptor)) != version:

@@ -136,3 +136,25 @@ def secret_in_piece(piece: bytes, own: Mapping[bytes, str]) -> str | None:
         if find_bytes(piece, value) is not None:
             return f"the value of your variable {name}"
     return credential_in(piece)
+
+
+class FileSearch:
+    """Searches a file's chunks in their order. See `secret_in` for `own`."""
+
+    def __init__(self, path: str, own: Mapping[bytes, str]) -> None:
+        self._path = path
+        self._own = own
+        self._tail: bytes | None = None
+        self._secret: str | None = None
+
+    def add(self, chunk: bytes) -> str | None:
+        """Search the next chunk, and name the secret that the file holds so far."""
+        if self._tail is None:
+            self._secret = secret_in(self._path, chunk, self._own)
+        else:
+            for piece in self._tail + chunk[:OVERLAP_BYTES], chunk:
+                # Some senders refuse only a certain secret, so a doubtful one must not end the search.
+                if self._secret not in CERTAIN:
+                    self._secret = secret_in_piece(piece, self._own) or self._secret
+        self._tail = chunk[-OVERLAP_BYTES:]
+        return self._secret
