@@ -28,9 +28,9 @@ from noria.functions.capture.analysis.edits import PASSES_POSITIONS
 from noria.functions.capture.analysis.positions import SOURCES
 from noria.functions.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
 from noria.functions.capture.classes.methods import or_without_methods
-from noria.functions.capture.data_warnings import warn_of_data
 from noria.functions.capture.data_writer import CyclicValue, shared_within
 from noria.functions.capture.graph import ABSENT, FunctionCapture, WalkHints
+from noria.functions.capture.hash_in_data import check_hash_in_data
 from noria.functions.capture.large.refusals import is_too_long, name_native_tier
 from noria.functions.capture.large.repeats import repeated_values, share_objects
 from noria.functions.capture.large.stored import StoredValue
@@ -488,7 +488,7 @@ class CapturedFunction:
             if isinstance(error, DataTooLarge):
                 raise _too_large(error) from None
             raise
-        warn_of_data(self.name, self._graph, graph, data)
+        check_hash_in_data(self.name, self._graph, graph, data)
         return archive.pack_arguments(tuple(graph.steps), data), graph
 
     def __repr__(self) -> str:
@@ -638,7 +638,7 @@ def _capture(
         raise CannotTravel(
             name, "its dependencies are nested too deeply", "flatten its closures", ""
         ) from None
-    warn_of_data(name, graph, graph, entry)
+    check_hash_in_data(name, graph, graph, entry)
     part = archive.pack_function(tuple(graph.steps), entry)
     graph.buffers.written.clear()
     again = partial(_capture, function, bare, name, first, options, add=add)

@@ -5,8 +5,8 @@ kind has the name of a documented warning class, which is then the call's except
 
 An executor's `Allowed` is in two places. `CallSetup.allowed` serves the code that copies or decodes a call:
 ``Call.setup``, ``CaptureOptions.setup`` and ``ImageBuilder.setup`` have it, and the decoders of both tiers
-pass it on as `Budget.allowed`. `ExecutorFiles.allowed` serves the rest, also as `UnitFiles.allowed` and
-`Submissions.allowed`. No fingerprint covers the option, so a resumed run judges each stored result anew.
+pass it on as `Budget.allowed`. `ExecutorFiles.allowed` serves the rest, also as `UnitFiles.allowed`.
+No fingerprint covers the option, so a resumed run judges each stored result anew.
 """
 
 from __future__ import annotations

@@ -101,7 +101,6 @@ def seed_own(seed):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:the initializer sets a seed")
 def test_an_initializers_generator_fails_only_with_a_seed(tier):
     def draw(_):
         return OWN.random()

@@ -129,7 +129,7 @@ def test_a_difference_is_allowed_by_its_name_or_its_class(make, native):
     with make(
         local=True, native=native, max_workers=1, allow=["FileNotSent", noria.SandboxWarning]
     ) as opened:
-        allowed = (opened if make is Pool else opened["backend"]).executor._dispatcher.calls.allowed
+        allowed = (opened if make is Pool else opened["backend"]).executor._dispatcher.files.allowed
     assert allowed == {"FileNotSent", "SandboxWarning"}
     allowed.check(noria.FileNotSent, "it lacks a file")
     with pytest.raises(noria.ImportNotSent, match=r'^it lacks a module\. .*allow=\["ImportNotSent"\]'):

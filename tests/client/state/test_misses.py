@@ -24,6 +24,8 @@ FAILING = {
     "import config\ndef get(owner): return getattr(owner, 'ETAR'[::-1], 1)\ndef call(): return get(config)": (
         "config.RATE"
     ),
+    "import config\ndef call(): return getattr(config, 'ETAR'[::-1], 1)": "config.RATE",
+    "import config\ndef call(): return hasattr(config, 'ETAR'[::-1])": "config.RATE",
     "import config\ndef call(): return len(config.__dict__)": "listed the module config",
     "RATE = 5\ndef call():\n try: return globals()['ETAR'[::-1]]\n except KeyError: return 1": "study.RATE",
     "RATE = 5\ndef call():\n try: return eval('ETAR'[::-1])\n except Exception: return 1": "study.RATE",
@@ -112,6 +114,11 @@ def test_a_failed_lookup_is_a_refusal_only_if_the_script_has_the_name(lookup, sa
         sandbox.submit(study.call, "ETAR").result()
     with pytest.raises((AttributeError, KeyError, NameError)):
         sandbox.submit(study.call, "ABSENT").result()
+
+
+def test_a_lookup_with_a_default_finds_what_its_string_names(sandbox, load):
+    study = load("import config\ndef call(name): return getattr(config, name, 1)", CONFIG)
+    assert list(sandbox.map(study.call, ["RATE", "ABSENT"])) == [5, 1]
 
 
 def test_a_map_warns_if_the_state_of_its_items_changes(sandbox, load):

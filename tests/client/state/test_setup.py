@@ -114,9 +114,8 @@ def test_a_scientific_chunk_does_not_repeat_a_change_to_a_library(load, science)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("body", ["random.seed(1)", "global SOURCE; SOURCE = random.Random(1)"])
-def test_an_initializers_seed_warns(body, load):
-    study = load(f"import random\ndef prepare(): {body}")
+def test_an_initializers_seed_warns(load):
+    study = load("import random\ndef prepare(): random.seed(1)")
     with LocalExecutor(1, initializer=study.prepare) as made, pytest.warns(SandboxWarning, match="a seed"):
         made.submit(int).result()
 

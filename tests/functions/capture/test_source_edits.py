@@ -219,13 +219,14 @@ def test_a_set_from_another_module_of_a_script_causes_a_warning(outcome, tmp_pat
         outcome(read_script(script).function("main").call([], {}))
 
 
-def test_a_set_in_the_data_causes_a_warning_if_its_order_is_used():
-    capture(lambda values: sorted(values)).call((RATES,))
-    capture(lambda values: list(values)).call(({1, -1, 2.0},))
-    with pytest.warns(SandboxWarning, match="another order"):
-        capture(lambda values: list(values)).call((set(FLOATS),))
-    with pytest.warns(SandboxWarning, match="another order"):
-        capture(lambda: [2 * rate for rate in RATES])
+def test_a_set_in_the_data_causes_a_warning_if_its_order_is_used(outcome):
+    outcome(capture(lambda values: sorted(values)).call((RATES,)).archive)
+    outcome(capture(lambda values: list(values)).call(({1, -1, 2.0},)).archive)
+    for values in set(FLOATS), {1, 2**40}, PAIRS:
+        with pytest.warns(SandboxWarning, match=r"another order.*line \d+"):
+            outcome(capture(lambda values: list(values)).call((values,)).archive)
+    with pytest.warns(SandboxWarning, match=r"another order.*line \d+"):
+        outcome(capture(lambda: [2 * rate for rate in RATES]).call().archive)
 
 
 def test_each_scientific_call_has_its_own_warning(science):

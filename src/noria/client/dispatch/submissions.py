@@ -61,7 +61,6 @@ class Submissions:
         self._close = close
         self._is_own_thread = is_own_thread
         self.files = files
-        self.allowed = files.allowed
         self.counter = CallCounter()
         self.errors = UnreadErrors()
         self.graph = TaskGraph(self.counter)

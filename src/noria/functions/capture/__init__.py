@@ -18,7 +18,7 @@ module, and otherwise passes the object to one of these files:
   those that an earlier unit has returned, and `reduction` for the rest.
 
 At its end, `state` adds the settings and other state that the code reads without naming it. `analysis`
-supplies what the source shows, and `data_warnings` warns of results that may differ. `scripts` sends a file
+supplies what the source shows, and `hash_in_data` refuses a hash that would differ. `scripts` sends a file
 without running it, and `packages` sends whole installed packages. `versions` compares the user's libraries
 with the runtime's.
 

@@ -88,8 +88,14 @@ def bind_dependencies(
         graph.sources.append(
             SentFunction(extract.text, needed_by, extract.uses, names, home, is_own, is_needed, graph.method)
         )
-    if extract.uses.searches_globals or "sys.modules[__name__]" in extract.uses.probed:
-        _refuse_search(graph, home, _computed_lookup(home, needed_by))
+    if extract.uses.searches_globals:
+        refusal = CannotTravel(
+            f"the globals of module {home}",
+            "only the globals that the code names are sent, but this code searches them at run time",
+            "put the candidates in a dictionary and search that",
+            needed_by,
+        )
+        _refuse_search(graph, home, refusal)
     # Noria's helpers have several namespaces, and all but the first get a number after their name.
     is_helper = names.get("__name__") == "noria_calls"
     for risk in extract.uses.risks if is_own and not is_helper else ():
@@ -121,15 +127,6 @@ def _refuse_search(graph: FunctionCapture, module: str, refusal: CannotTravel) -
         graph.searches_packages = True
     elif not graph.lenient:
         raise refusal
-
-
-def _computed_lookup(module: str, needed_by: str) -> CannotTravel:
-    return CannotTravel(
-        f"the globals of module {module}",
-        "only the globals that the code names are sent, but this code searches them at run time",
-        "put the candidates in a dictionary and search that",
-        needed_by,
-    )
 
 
 def _check_guarded_import(
@@ -220,9 +217,9 @@ def _needs_own_import(module: str) -> bool:
 
 
 def _use_as_value(
-    graph: FunctionCapture, module: ModuleType, name: str, extract: FunctionSource, needed_by: str
+    graph: FunctionCapture, module: ModuleType, extract: FunctionSource, needed_by: str
 ) -> None:
-    """Note that code passes on one of the user's modules, which it knows under `name`."""
+    """Note that code passes on one of the user's modules."""
     if not LISTING_NAMES.isdisjoint(extract.uses.all_names):
         refusal = CannotTravel(
             f"module {module.__name__} as a value",
@@ -231,8 +228,6 @@ def _use_as_value(
             needed_by,
         )
         _refuse_search(graph, module.__name__, refusal)
-    if name in extract.uses.probed:
-        _refuse_search(graph, module.__name__, _computed_lookup(module.__name__, needed_by))
     graph.module_values.append((module, needed_by))
 
 
@@ -241,7 +236,7 @@ def _follow_attributes(
 ) -> None:
     """Follow attribute chains from a module: import runtime submodules and bind the user's globals."""
     if is_sent_as_source(module.__name__, graph.guest) and name in extract.uses.bare:
-        _use_as_value(graph, module, name, extract, needed_by)
+        _use_as_value(graph, module, extract, needed_by)
     for chain in extract.uses.chains.get(name, ()):
         holder = module
         for part in chain:

@@ -134,27 +134,17 @@ def checks_of(text: str) -> list[tuple[Callable[[Any], None], bytes | str]]:
     return needed and [(checks_guest.warn, (FOLDER / "notices.z").read_bytes()), *needed]
 
 
-def has_other_order(items: set[object] | frozenset[object]) -> bool:
-    """Return whether a set in a call's data begins with floats or large integers."""
-    numbers: list[Any] = [item for item in islice(items, 64) if isinstance(item, Number)]
-    return len(items) > 1 and any(item not in (hash(item), -1) or abs(item) >= 2**31 - 1 for item in numbers)
-
-
 def may_differ(items: set[object] | frozenset[object]) -> bool:
     """Return whether a set in a call's data needs the check of its order. All processes agree on that."""
 
     def is_numeric(item: object) -> bool:
         return all(map(is_numeric, item)) if isinstance(item, tuple) else isinstance(item, Number)
 
-    has_tuples = len(items) > 1 and isinstance(next(iter(items)), tuple)
-    return (has_tuples or has_other_order(items)) and all(map(is_numeric, items))
-
-
-def orders_data(text: str) -> bool:
-    """Return whether a function's result may have the order of one of its arguments or globals."""
-    parents = _parents(parse_quietly(text))
-    own = {node.id for node in parents if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
-    return any(isinstance(node, ast.Name) and node.id not in own for node in _ordered(parents))
+    if len(items) < 2:
+        return False
+    numbers: list[Any] = [item for item in islice(items, 64) if isinstance(item, Number)]
+    has_other_hash = any(item not in (hash(item), -1) or abs(item) >= 2**31 - 1 for item in numbers)
+    return (has_other_hash or isinstance(next(iter(items)), tuple)) and all(map(is_numeric, items))
 
 
 def ordered_expressions(tree: ast.AST) -> set[ast.expr]:

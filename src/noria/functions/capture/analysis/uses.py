@@ -86,9 +86,7 @@ class Uses:
     compares_identity: bool
     """Whether the function uses ``is`` on values other than constants."""
     searches_globals: bool
-    """Whether it uses ``globals()`` in a way that would hide a global that was not sent."""
-    probed: frozenset[str]
-    """The expressions on which it looks up a computed attribute name and tolerates its absence."""
+    """Whether it searches its own module in a way that would hide a global that was not sent."""
     risks: tuple[Risk, ...] = ()
     """The reasons for which its result may differ in the sandbox."""
     sets_attributes: bool = False
@@ -110,14 +108,10 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
         names = names | words
         all_names = all_names | words
     nodes = list(ast.walk(node))
-    probed = set[str]()
     for inner in nodes:
         match inner:
             case ast.Call(ast.Name("hasattr"), [_, ast.Constant(str(attribute))]):
                 all_names.add(attribute)
-            case ast.Call(ast.Name("hasattr"), [owner, key]) | ast.Call(ast.Name("getattr"), [owner, key, _]):
-                if not isinstance(key, ast.Constant):
-                    probed.add(ast.unparse(owner))
     return Uses(
         code.co_name,
         reads_of(node),
@@ -131,8 +125,7 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
         or not FILE_NAMES.isdisjoint(all_names)
         or _keeps_exceptions(nodes),
         any(map(_compares_identity, nodes)),
-        "globals" in names and _searches_globals(nodes),
-        frozenset(probed),
+        _searches_globals(nodes),
         risks_of(node),
         not SETTERS.isdisjoint(all_names) or any(map(_sets_attribute, nodes)),
         () if FORMULA_READERS.isdisjoint(all_names) else _formula_calls(code),
@@ -159,13 +152,16 @@ def _compares_identity(node: ast.AST) -> bool:
 
 
 def _searches_globals(nodes: list[ast.AST]) -> bool:
-    """Whether ``globals()`` has a use other than a write, a constant key, or a lookup that can raise."""
+    """Whether its own module has a use other than a write, a constant key, or a lookup that can raise."""
     calls = set[ast.AST]()
     safe = set[ast.AST]()
     for node in nodes:
         match node:
             case ast.Call(ast.Name("globals"), []):
                 calls.add(node)
+            case ast.Call(ast.Name("hasattr"), [owner, key]) | ast.Call(ast.Name("getattr"), [owner, key, _]):
+                if not isinstance(key, ast.Constant) and ast.unparse(owner) == "sys.modules[__name__]":
+                    return True
             case (
                 ast.Subscript(owner)
                 | ast.Attribute(owner, "update")

@@ -1,7 +1,7 @@
 """Send the modules and globals whose names a call computes, as with `getattr`, `globals` or `import_module`.
 
 A name is sent only if a string in the code or the data suggests it, because an input may become public. If
-the call needs another name, the user gets an error or a warning: see `noria.functions.results.misses`.
+the call needs another name, it fails: see `noria.functions.results.misses`.
 """
 
 from __future__ import annotations

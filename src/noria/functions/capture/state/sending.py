@@ -13,7 +13,7 @@ from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.functions.capture.analysis.state import ENVIRONMENT, CodeBehaviour
-from noria.functions.capture.analysis.warnings import SEEDERS, callee
+from noria.functions.capture.analysis.warnings import callee
 from noria.functions.capture.dependencies import bind
 from noria.functions.capture.origins import ImportNotSent, NeedsScience, science_packages
 from noria.functions.capture.secret_values import SecretSearch
@@ -382,22 +382,10 @@ SEEDS: Final = (
 
 
 def warn_of_seeds(summary: CaptureSummary) -> None:
-    """Warn if the initializer seeds a generator that outlives it."""
+    """Warn if the initializer seeds a library's generator. The calls observe those in their globals."""
     setup = summary.graph.options.setup
     name = getattr(setup.initializer, "__name__", "")
     trees = (parse_quietly(one.text) for one in summary.sources if one.is_users and one.uses.name == name)
-    if (name == "seed" and setup.initargs) or any(map(_keeps_seed, trees)):
+    calls = (node for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Call) and node.args)
+    if (name == "seed" and setup.initargs) or "seed" in map(callee, calls):
         summary.graph.notices[SEEDS] = None
-
-
-def _keeps_seed(function: ast.AST) -> bool:
-    nodes = list(ast.walk(function))
-    kept = {name for node in nodes if isinstance(node, ast.Global) for name in node.names}
-    for node in nodes:
-        match node:
-            case ast.Call(_, [_, *_]) if callee(node) == "seed":
-                return True
-            case ast.Assign([ast.Name(name)], ast.Call() as call) if name in kept and callee(call) in SEEDERS:
-                if call.args or call.keywords:
-                    return True
-    return False
