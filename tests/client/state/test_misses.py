@@ -116,6 +116,15 @@ def test_a_failed_lookup_is_a_refusal_only_if_the_script_has_the_name(lookup, sa
         sandbox.submit(study.call, "ABSENT").result()
 
 
+def test_names_and_floats_are_observed_together(sandbox, load, science):
+    study = load(
+        "import config, numpy as np\ndef call(name):\n"
+        " with np.errstate(divide='raise'): return np.float64(getattr(config, name, 1)) / 2",
+        CONFIG,
+    )
+    assert sandbox.submit(study.call, "RATE").result() == 2.5
+
+
 def test_a_lookup_with_a_default_finds_what_its_string_names(sandbox, load):
     study = load("import config\ndef call(name): return getattr(config, name, 1)", CONFIG)
     assert list(sandbox.map(study.call, ["RATE", "ABSENT"])) == [5, 1]

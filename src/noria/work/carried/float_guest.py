@@ -10,8 +10,8 @@ Units carry it in compiled form. After a change, run ``python -m noria.functions
 import sys
 from typing import Any
 
-TOOL = 4
-"""A number of `sys.monitoring` that is reserved for nothing."""
+TOOL = 3
+"""A number of `sys.monitoring` that is reserved for nothing. Other guests take the 4."""
 CHECK = " has no effect on floating-point"
 OPERATORS = ("add", "sub", "mul", "truediv", "floordiv", "mod", "pow", "divmod")
 SHRINKING = ("multiply", "divide", "square", "power", "float_power", "exp", "exp2", "ldexp", "reciprocal")
