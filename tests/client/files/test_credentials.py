@@ -1,5 +1,7 @@
 """A file with an access token is refused, and the error does not quote the token."""
 
+import pickle
+
 import pytest
 
 from noria.client.files.executor_files import ExecutorFiles
@@ -40,5 +42,10 @@ def test_similar_data_is_no_token(text):
 
 
 @pytest.mark.parametrize("token", [b"ghp_" + b"a" * 36, b"hf_" + b"a" * 34, b"sk-proj-" + b"a" * 48])
-def test_a_token_is_found_in_a_line_of_a_notebook_s_output(token):
+def test_a_token_is_found_after_an_escape(token):
     assert credential_in(rb'"text": "logged in\n%b\n"' % token)
+    assert credential_in(b"https://a.test/?next=token%3D" + token)
+
+
+def test_a_key_is_found_after_its_length_in_a_pickle():
+    assert credential_in(pickle.dumps("sk-ant-api03-" + "a" * 95))

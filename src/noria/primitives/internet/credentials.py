@@ -9,8 +9,8 @@ from noria._core import find_bytes
 
 
 def _begins_word(size: int) -> bytes:
-    """Return a pattern that holds if the last `size` bytes begin a word, also after an escaped line end."""
-    return rb"(?:(?<![\w-].{%d})|(?<=\\[nt].{%d}))" % (size, size)
+    """Return a pattern that holds if the last `size` bytes begin a word, also after an escape sequence."""
+    return rb"(?:(?<![\w-].{%d})|(?<=\\[nrt].{%d})|(?<=%%[0-9A-Fa-f]{2}.{%d}))" % (size, size, size)
 
 
 # The look-behinds rule out chance matches in Base64, and the digit of an AWS key rules out those in protein
@@ -21,6 +21,8 @@ _FORMS: Final = (
     ("a GitHub token", b"github_pat_", rb"\w{82}\b"),
     ("a Hugging Face token", b"hf_", _begins_word(3) + rb"[A-Za-z]{34}\b"),
     ("an API key", b"sk-", _begins_word(3) + rb"(?:ant|proj|svcacct)-[\w-]{40}"),
+    # In a pickle, this key's length precedes it as a letter.
+    ("an API key", b"sk-ant-", rb"[a-z]+\d\d-[\w-]{40}"),
     ("a URL with a password", b"://", rb"[\w.-]{1,64}:(?!password@)[\w%!*+.~-]{8,128}@\w"),
     ("an agent's ticket", b"noria-ticket-1,/", b""),
 )
