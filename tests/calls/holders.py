@@ -20,6 +20,8 @@ class Holder:
         A pattern for the names of the cases in which the holder makes sense.
     python
         The oldest Python that has its syntax.
+    is_random
+        Whether each reading must give another number.
     """
 
     definition: str
@@ -29,6 +31,7 @@ class Holder:
     word: str = ""
     only: str = ""
     python: tuple[int, int] = (3, 11)
+    is_random: bool = False
 
     @property
     def change(self) -> str:
@@ -365,12 +368,14 @@ STREAMS = {
         "x_N.random()",
         assignment="HOME.x_N = HOME.random.Random(NEW)",
         mutation="HOME.x_N.seed(NEW)",
+        is_random=True,
     ),
     "numpy_random": Holder(
         "import numpy\nx_N = numpy.random.default_rng(OLD)",
         "float(x_N.random())",
         assignment="HOME.x_N = HOME.numpy.random.default_rng(NEW)",
         mutation="HOME.x_N.random(NEW)",
+        is_random=True,
     ),
     "generator": Holder(
         "x_N = (n for n in range(OLD, 99))",

@@ -5,8 +5,9 @@
 A case's name is home/holder/change/reach/start/way/path/callee. It has one of these outcomes:
 
     same        the results are those of a forked process
-    told        an error or a warning of Noria names what stayed behind, and `refusals.py` allows that
-    needless    the same, but the case should work
+    refused     an error of Noria names what stayed behind, and `refusals.py` allows that
+    warned      other results, with a warning that names what stayed behind, and `refusals.py` allows that
+    needless    such an error or warning, which that file does not allow
     crash       another error
     silent      other results, and no word about it
 
@@ -27,7 +28,7 @@ from typing import NamedTuple
 from tests.calls.cases import FIRST_NUMBER, STARTS, Case, all_cases, sample, write_case
 from tests.calls.holders import HOLDERS
 from tests.calls.kernel import CellFailed, running_kernel
-from tests.calls.refusals import may_be_told
+from tests.calls.refusals import is_allowed
 
 TIERS = ("native", "sandbox")
 FAULTS = ("needless", "crash", "silent")
@@ -61,6 +62,9 @@ def judge(tier: str, case: Case, record: dict) -> Verdict:
     results = record.get("results", [])
     # Reading may advance the state. A later item then sees it as a new worker does, or as a used one.
     is_same = len(results) == len(forked) and forked[0] in results and all(each in forked for each in results)
+    if HOLDERS[case.holder].is_random:
+        # Calls that draw the same numbers give no sample, even if separate forked workers would do so too.
+        is_same &= len(set(results)) == len(results)
     names = filter(None, [f"_{record['number']}", HOLDERS[case.holder].word])
     telling = [message for name in names for message in record["messages"] if name in message]
     if "paths" in record:
@@ -70,7 +74,8 @@ def judge(tier: str, case: Case, record: dict) -> Verdict:
     if is_same:
         return Verdict(case, "same", "")
     if telling:
-        return Verdict(case, "told" if may_be_told(tier, case) else "needless", telling[0])
+        outcome = "refused" if "error" in record else "warned"
+        return Verdict(case, outcome if is_allowed(tier, case, outcome) else "needless", telling[0])
     if "error" in record:
         return Verdict(case, "crash", record["error"])
     return Verdict(case, "silent", f"forked {forked}, but {results}")
@@ -132,7 +137,7 @@ def main() -> int:
         counts[outcome] += 1
         if options.verbose or outcome in FAULTS:
             print(f"{outcome:8} {case.name}: {' '.join(details.split()):.450}", flush=True)
-    totals = ", ".join(f"{counts[outcome]} {outcome}" for outcome in ("same", "told", *FAULTS))
+    totals = ", ".join(f"{counts[outcome]} {outcome}" for outcome in ("same", "refused", "warned", *FAULTS))
     python = "Python {}.{}".format(*sys.version_info)
     print(f"{options.tier}, {python}, seed {options.seed}, {len(chosen)} of {len(cases)} cases: {totals}")
     return int(any(counts[outcome] for outcome in FAULTS))

@@ -86,7 +86,11 @@ def test_the_smallest_sample_has_each_value_of_each_axis():
         ("global", {"results": ["1", "1"], "messages": ["x_10001 stayed behind"]}, "silent"),
         ("global", {"results": ["1", "1"], "messages": ["x_10000 stayed behind"]}, "needless"),
         ("global", {"error": "NameError: x_10000"}, "crash"),
-        ("connection", {"error": "CannotTravel", "messages": ["x_10000 cannot be sent"]}, "told"),
+        ("connection", {"error": "CannotTravel", "messages": ["x_10000 cannot be sent"]}, "refused"),
+        ("connection", {"results": ["1", "1"], "messages": ["x_10000 stayed behind"]}, "needless"),
+        ("library_call", {"results": ["1", "1"], "messages": ["x_10000 stayed behind"]}, "warned"),
+        ("random", {"results": ["5", "6"]}, "same"),
+        ("random", {"results": ["5", "5"]}, "silent"),
     ],
 )
 def test_an_answer_is_judged_by_the_forked_results(holder, answer, outcome):
