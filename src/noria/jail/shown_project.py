@@ -46,7 +46,7 @@ class ProjectPlaces:
     pythons
         The interpreters' folders that lie over the view.
     links
-        The names under which a call knows the cache of its sent models, and their targets.
+        The client's links into the view and its names for the cache of the sent models, with their targets.
     """
 
     tops: frozenset[str]
@@ -62,6 +62,7 @@ class ProjectPlaces:
         links = {f"{call.folder}/{name}": f"{OWN}/files/{target}" for name, target in inner.items()}
         links |= {name: models for name, target in outside.items() if target == MODEL_LINK}
         sent = outside.keys() - links.keys()
+        links |= {name: target for name, target in outside.items() if target.startswith("/")}
         # Each folder above a sent path has a line too.
         needed = {*call.project, *(sent - set(map(os.path.dirname, sent)))}
         top_of = {path: view.highest_free(path, gpus, call.project) for path in (*needed, *links)}

@@ -77,6 +77,23 @@ def test_naming_files_hides_no_other_and_sends_nothing_that_is_withheld():
             executor.submit(read, Path("data/private.txt")).result()
 
 
+@pytest.mark.parametrize("spelled", ["{}/home/study/data", "../../home/study/data", "{}/shortcut"])
+def test_a_path_through_an_outside_link_keeps_its_spelling(spelled, tmp_path):
+    def extend(folder):
+        (folder / "new.txt").write_text((folder / "b.txt").read_text())
+        return str(folder), {folder: folder.resolve()}, sorted(folder.glob("[bc].txt"))
+
+    (tmp_path / "home").symlink_to("lab")
+    (tmp_path / "shortcut").symlink_to("lab/study/data")
+    folder = Path(spelled.format(tmp_path))
+    with opened() as executor:
+        assert executor.submit(read, "a.txt").result() == "a"
+        found = executor.submit(extend, folder).result()
+        with pytest.raises((FileNotFoundError, UserWarning)):
+            executor.submit(lambda path: read(path.parent / "../store/e.txt"), folder).result()
+    assert (read("data/new.txt"), found) == ("b", extend(folder))
+
+
 def test_a_listed_path_cannot_be_named_and_does_not_leave_without_the_view():
     write("../.noriaignore", "store")
     for name in "data/private.txt", "../store":

@@ -104,6 +104,14 @@ class OutsideNames:
                     self._add_spelling(top, name)
                     return
 
+    def add_link(self, link: Path, target: Path) -> bool:
+        """Give the calls a link that leads into their project view, and return whether they have it."""
+        name = str(link)
+        is_taken = TAKEN.match(name) or TAKEN_IN_JAIL.match(name)
+        if not is_taken and f"{link}{target}".isprintable() and len(self._links) < LINKS_MAX // 2:
+            self._links = {name: str(target)} | self._links
+        return self._links.get(name) == str(target)
+
     def tell_of_links(self, command: str) -> None:
         """Say once that an option's path may be a link, unless a `command` only names what lies in it."""
         for spelled in self._linked:

@@ -14,6 +14,7 @@ from typing import NamedTuple, Protocol
 
 from noria.client.files.inputs.snapshot import RESERVED, Snapshot
 from noria.client.files.inputs.trees import Tree
+from noria.client.files.outside import OutsideNames
 from noria.client.files.spellings import real_path
 from noria.functions.capture.origins import CannotTravel
 from noria.work.carried.lookup_guest import sent_name
@@ -53,9 +54,14 @@ class ServedArguments(NamedTuple):
 
 
 def sort_arguments(
-    project: ServedProject, roots: tuple[str, ...], paths: Iterable[Path], snapshot: Snapshot, base: Path
+    project: ServedProject,
+    roots: tuple[str, ...],
+    paths: Iterable[Path],
+    snapshot: Snapshot,
+    outside: OutsideNames,
 ) -> ServedArguments:
-    """Sort the paths of a call that works in `base`, and list the files among them."""
+    """Sort a call's paths, list the files among them, and add the links that lead to them to `outside`."""
+    base = outside.base
     found = ServedArguments({}, {}, [])
     for path in paths:
         if "\0" in str(path):
@@ -70,6 +76,12 @@ def sort_arguments(
             found.others.append(path)
             continue
         is_reached = whole == place or any(map(whole.is_relative_to, roots))
+        if not is_reached and str(path) == os.path.normpath(path):
+            # An outside link leads into a root, as a linked home folder does.
+            for step in (*reversed(whole.parents), whole):
+                if target := project.locate(step, roots):
+                    is_reached = outside.add_link(step, target)
+                    break
         if not is_reached or (not path.is_absolute() and Path.cwd() != base):
             found.respelled[path] = place
         name = sent_name(os.path.relpath(place, base))
