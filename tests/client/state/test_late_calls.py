@@ -4,7 +4,6 @@ import sys
 import time
 import warnings
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
 
 import joblib
 import numpy as np
@@ -42,10 +41,7 @@ def test_only_the_last_items_read_the_callers_thread(chunksize, executor, load):
 
 def test_joblibs_tasks_read_the_callers_thread(executor, load):
     study = load(STUDY)
-    # A jail imports the module again instead, and says so.
-    is_native = isinstance(executor, NativeExecutor)
-    warns = pytest.warns(SandboxWarning, match="another thread submits") if is_native else nullcontext()
-    with warns, joblib.parallel_config(backend="noria", executor=executor):
+    with joblib.parallel_config(backend="noria", executor=executor):
         results = joblib.Parallel(pre_dispatch=1)(joblib.delayed(study.settings)() for _ in range(5))
     assert results == [(5, 5)] * 5
 

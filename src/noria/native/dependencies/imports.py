@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import marshal
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -184,11 +185,16 @@ def _process_start_ns() -> int:
 
 
 def is_edited(name: str) -> bool:
-    """Return whether a loaded module has a function that its text would not define."""
+    """Return whether a loaded module has run code that its text does not have."""
     text = read_quietly(name)
-    if text is None or not may_be_edited(name):
+    if text is None or text.changed_ns < _process_start_ns():
         return False
     defined = set(_codes(_compiled(text.source.text)))
+    # Only the bytecode that the import has cached still shows the top level.
+    with suppress(OSError, EOFError, ValueError, NotImplementedError):
+        cached = Path(cache_from_source(text.source.file)).read_bytes()[16:]
+        if not sys.dont_write_bytecode and defined != set(_codes(marshal.loads(cached))):
+            return True
     variables = namespace(sys.modules.get(name))
     values = list(variables.values())
     values += [one for kind in values if issubclass(type(kind), type) for one in vars(kind).values()]
@@ -200,7 +206,8 @@ def is_edited(name: str) -> bool:
 
 def _codes(code: CodeType) -> Iterator[tuple[object, ...]]:
     """Yield what identifies the behaviour of some code, and of each function in it."""
-    constants = tuple(one.co_name if type(one) is CodeType else repr(one) for one in code.co_consts)
+    named = (one.co_name if type(one) is CodeType else one for one in code.co_consts)
+    constants = tuple(one if type(one) is frozenset else repr(one) for one in named)
     yield code.co_qualname, code.co_code, code.co_names, constants
     for constant in code.co_consts:
         if type(constant) is CodeType:

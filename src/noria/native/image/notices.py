@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 from collections.abc import Collection
+from types import GeneratorType
 from typing import Final
 
 from noria.client.dispatch.dropped_globals import DroppedGlobals
@@ -108,14 +110,22 @@ class ImageWarnings:
                 reason = "its file was edited after its import, and fresh= imports that file"
                 raise CannotTravel(f"module {module}", reason, "reload the module", "")
         for module, cause in (plan.again | plan.libraries).items():
-            edited = (
-                " Its file was edited after your import, so reload it." if imports.is_edited(module) else ""
-            )
+            again = f"{cause}, so calls import {module} again"
+            if imports.is_edited(module):
+                self.refuse(f"{again}, but its file was edited after your import: reload the module")
             self.warn(
-                f"{cause}, so calls import {module} again, and may miss what your program has changed in it."
-                f"{edited} Create that value in the function or in initializer=, or pass fresh=[{module!r}]"
+                f"{again}, and may miss what your program has changed in it. Create that value in the "
+                f"function or in initializer=, or pass fresh=[{module!r}]"
             )
         for variable, reason in plan.left_out.items():
+            value = namespace(sys.modules.get(variable.module)).get(variable.name)
+            is_begun = (
+                type(value) is GeneratorType and inspect.getgeneratorstate(value) != inspect.GEN_CREATED
+            )
+            if is_begun and variable.module in plan.again:
+                self.refuse(
+                    f"the generator {variable} would start anew in a call: pass its items as arguments"
+                )
             if variable.is_cache:
                 self.warn(f"{variable} stays behind ({reason}), so calls compute its entries again")
         # Such code may skip its training or get half a gradient, and then raises nothing that would show it.

@@ -31,6 +31,7 @@ import cloudpickle
 
 from noria.functions.capture.origins import SCIENCE_RUNTIME
 from noria.functions.capture.pickled import Pickle, Pickled
+from noria.functions.capture.state.callers import callers_attributes
 from noria.native.bootstrap import rebuild, references
 from noria.native.bootstrap.storages import reduce_storage, storage_of_parameter
 from noria.native.bootstrap.torch_state import with_registration
@@ -223,9 +224,10 @@ def reduce_state(value: Any) -> Reduced | None:
     ):
         return decimal.getcontext, ()
     if kind is threading.local:
-        if threading.current_thread().name.startswith("noria-"):
+        found = callers_attributes(value)
+        if found is None or (found is vars(value) and threading.current_thread().name.startswith("noria-")):
             raise TypeError("another thread submits this call, and cannot read the values of yours")
-        return rebuild.make_thread_local, (dict(vars(value)),)
+        return rebuild.make_thread_local, (dict(found),)
     if kind is weakref.WeakKeyDictionary or kind is weakref.WeakValueDictionary:
         return kind, (), None, None, iter(list(value.items()))
     if kind is weakref.ref and value() is not None:
