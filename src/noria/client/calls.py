@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
+from itertools import chain
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
@@ -23,7 +24,6 @@ from noria.client.maps.item_globals import with_item_globals
 from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
-from noria.client.set_order import check_set_order
 from noria.client.survey import CodeWatch, attributes, is_own, uses, variables_of
 from noria.functions.capture.large.repeats import repeated_values
 from noria.functions.capture.pickling_hooks import guest_text
@@ -40,6 +40,7 @@ from noria.functions.preludes.streams import KeyWriter, may_draw
 from noria.functions.results.decode import decode_result
 from noria.functions.results.positions import positions_finisher
 from noria.primitives.hashes import blake3
+from noria.work.carried.set_guest import orders_in
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
@@ -118,6 +119,7 @@ class PreparedFunction:
         self._orders = set_orders(self._captured.bound, self._captured.code.values())
         if self._generators:
             self._generators -= generator_states(idle_generators(function, objects), 0)
+        self._bound_orders: tuple[object, ...] | None = None
         self._writers: dict[bytes, KeyWriter] = {}
         self._is_batch = type(function) is FunctionType and function.__code__ is CALL_SOME.__code__
         self._map_key = b""
@@ -174,14 +176,14 @@ class PreparedFunction:
         encode_call = partial(self._for_runtime().call, repeated=self._repeated_in_batch(positional))
         call = _briefly(encode_call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
-        check_set_order(self.name, self._function, [positional], named or {}, call.setup.allowed)
         self._check_code(call.code)
         self._check_late(call, index)
+        values = [*positional, *(named or {}).values()]
         if not self._needs_keys(call):
-            return self._observed(call)
+            return self._observed(call, values)
         usual = [self.key(positional, named or {}, index, call if self._sent is self._captured else None)]
         call = self._keyed(call, list(keys or usual))
-        return self._observed(call, (keys or usual)[0])
+        return self._observed(call, values, (keys or usual)[0])
 
     def group(
         self,
@@ -199,14 +201,14 @@ class PreparedFunction:
         call = _briefly(self._for_runtime().group, calls, fuel)
         if len(calls) > 1 and call.needs_own_unit:
             raise NeedsOwnUnit
-        check_set_order(self.name, self._function, calls, {}, call.setup.allowed)
         self._check_code(call.code)
         self._check_late(call, first)
+        values = list(chain.from_iterable(calls))
         if not self._needs_keys(call):
-            return self._observed(call)
+            return self._observed(call, values)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
         call = self._keyed(call, list(keys or usual))
-        return self._observed(call, (keys or usual)[0])
+        return self._observed(call, values, (keys or usual)[0])
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -270,7 +272,7 @@ class PreparedFunction:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys)
 
-    def _observed(self, call: Call, key: bytes = b"") -> Call:
+    def _observed(self, call: Call, values: list[object], key: bytes = b"") -> Call:
         self._choice.versions.add(call.unsent.versions)
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
@@ -295,7 +297,10 @@ class PreparedFunction:
         orders = self._orders
         if any(call.code.arguments):
             orders = set_orders(self._sent.bound | call.bound, call.code)
-        call = with_shortcuts(observed(call, subjects, self._diagnostics.filters, drawing, orders))
+        if self._bound_orders is None:
+            self._bound_orders = orders_in([self._function, call.setup.initargs])
+        given = self._bound_orders + orders_in(values)
+        call = with_shortcuts(observed(call, subjects, self._diagnostics.filters, drawing, orders, given))
         return self._clock.for_call(call) if reads_clock else call
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:

@@ -18,7 +18,6 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.item_search import code_in
 from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
-from noria.client.set_order import check_set_order
 from noria.client.survey import CodeWatch
 from noria.client.trust import Trust
 from noria.functions.capture.analysis.libraries import GETTERS
@@ -34,6 +33,7 @@ from noria.native.bootstrap.references import (
     ARGUMENTS,
     FACTS,
     FUNCTION,
+    GIVEN_ORDERS,
     INITIALIZER,
     ORDERS,
     SETTINGS,
@@ -55,6 +55,7 @@ from noria.native.results import decode_output
 from noria.native.values.arguments import pickle_long_first
 from noria.native.values.packing import PicklePacker
 from noria.primitives.marshalling import stable_marshal
+from noria.work.carried.set_guest import orders_in
 from noria.work.files.source import FolderSource
 from noria.work.guest.encoder import SCALARS
 
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
     from noria.client.resume.symbols import SetOrder
 
 PYTHON: Final = OWN_VERSION
+SET_OPCODES: Final = (pickle.EMPTY_SET + pickle.MEMOIZE, pickle.FROZENSET + pickle.MEMOIZE)
 
 
 class Decode(Protocol):
@@ -183,6 +185,8 @@ class NativeFunction:
         self._search = SecretSearch(self._builder.setup)
         sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if self._is_pool else fn
         self._function = pickle_long_first(sent, self.name, self._builder.origins)
+        self._bound_orders = self._orders_in(fn, self._function)
+        self._bound_orders += self._orders_in(self._builder.setup.initargs, self._builder.initializer)
         self._diagnostics = diagnostics
         self._environment = frozenset(os.environ)
         _check_initargs(self._builder, self._builder.notices.refuse)
@@ -231,6 +235,12 @@ class NativeFunction:
         if seed == "0":
             return not sys.flags.hash_randomization
         return seed.isdecimal() and seed == os.environ.get("PYTHONHASHSEED")
+
+    def _orders_in(self, value: object, parcel: Parcel | None) -> tuple[object, ...]:
+        """Return the orders of a value's sets. A search of its pickle is faster than one of its objects."""
+        chunks = [one for one in parcel.sink.chunks if type(one) is bytes] if parcel else []
+        has_sets = any(opcodes in chunk for chunk in chunks for opcodes in SET_OPCODES)
+        return orders_in(value) if has_sets and not self._shares_hash_seed else ()
 
     def _frozen(self, *arguments: Parcel) -> _ImagePayload:
         if self._shared is None:
@@ -315,21 +325,19 @@ class NativeFunction:
     def _sets(self, *picklers: pickle.Pickler) -> tuple[SetOrder, ...]:
         if not self._builder.is_resumed:
             return ()
-        from noria.native.identity.set_orders import orders_in
+        from noria.native.identity import set_orders as identity
 
         has_hash_seed = self._shares_hash_seed or "PYTHONHASHSEED" in dict(self._builder.setup.env)
-        return tuple(orders_in(picklers, self._builder.origins, has_hash_seed=has_hash_seed))
+        return tuple(identity.orders_in(picklers, self._builder.origins, has_hash_seed=has_hash_seed))
 
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
         arguments = pickle_long_first(
             (calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins
         )
         self._search.refuse(arguments.what, arguments.sink.chunks)
-        fn, given = _without_wrappers(self._fn, calls)
+        fn = _without_wrappers(self._fn)
         if is_dask_task(fn):
             refuse_disk_shuffle(fn, b"".join(one for one in arguments.sink.chunks if type(one) is bytes))
-        if not self._shares_hash_seed:
-            check_set_order(self.name, fn, given, named, self._builder.setup.allowed)
         is_first = self._shared is None
         shared = self._frozen(arguments)
         if not is_first and not shared.image.holds(arguments):
@@ -364,6 +372,8 @@ class NativeFunction:
         packer = PicklePacker()
         long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]
         *own, last = packer.pieces(arguments.sink.section(ARGUMENTS))
+        if orders := self._bound_orders + self._orders_in((calls, named), arguments):
+            last = b"".join([last, *section(GIVEN_ORDERS, stable_marshal(orders))])
         pieces = (
             *shared.pieces,
             *long,
@@ -430,15 +440,11 @@ def _numbers(parcel: Parcel, image: ModuleImage) -> list[int]:
     return [image.reach.numbers[id(root)] for root in parcel.roots]
 
 
-def _without_wrappers(fn: Any, calls: list[tuple[Any, ...]]) -> tuple[Any, list[tuple[Any, ...]]]:
-    """Return the user's function and the arguments of its calls, also behind the executor's wrappers."""
-    if type(fn) is partial and fn.func is call_isolated:
-        return _without_wrappers(fn.args[1], calls[0][0])
-    if type(fn) is partial and fn.func is call_seeded:
-        # In a map, each call begins with the key of its random stream.
-        has_keys = len(fn.args) == 1
-        return fn.args[0], [call[1:] for call in calls] if has_keys else calls
-    return fn, calls
+def _without_wrappers(fn: Any) -> Any:
+    """Return what the user has submitted, also behind the executor's wrappers."""
+    while type(fn) is partial and fn.func in (call_isolated, call_seeded):
+        fn = fn.args[1] if fn.func is call_isolated else fn.args[0]
+    return fn
 
 
 def _bound_values(fn: Callable[..., Any]) -> list[object]:

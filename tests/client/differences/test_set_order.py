@@ -1,130 +1,98 @@
-"""A set of strings among the arguments is refused where its order can reach the result."""
+"""On both tiers, a set of strings among a call's arguments keeps the order that it has in the script."""
 
-import math
-import random
+import pickle
+from collections import defaultdict
 from dataclasses import dataclass
 from functools import partial
+from types import SimpleNamespace
+from typing import NamedTuple
 
+import numpy as np
 import pytest
 from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
-from noria import LocalExecutor, NativeExecutor, SandboxWarning
-from noria.client.set_order import check_set_order
-from noria.primitives.differences import Allowed
-from tests.client.runtime import python_runtime
-from tests.native.jails import require_jail
+from noria.work.carried.set_guest import orders_in, with_orders
+from tests.client.differences.test_sent_globals import executor, opened, tier  # noqa: F401
 
-pytestmark = pytest.mark.filterwarnings("error::noria.SandboxWarning")
-
-WORDS = {"ant", "bee", "cat", "dog", "eel", "fox", "gnu", "hen"}
-WEIGHTS = dict.fromkeys(WORDS, 0.1)
-COUNTS = dict.fromkeys(WORDS, 1)
+KEPT = None
 
 
-@dataclass
+def words(start=0):
+    return {f"word {number}" for number in range(start, start + 40)}
+
+
+@dataclass(frozen=True, slots=True)
 class Study:
-    genes: set
-    names: list
-
-    def choose(self, seed):
-        return random.Random(seed).choice(list(self.genes))
-
-    def count(self, _):
-        return [name for name in self.names if name in self.genes]
+    genes: frozenset
 
 
-def listed(words):
-    return [word.upper() for word in words]
+class Model:
+    def __init__(self, features):
+        self.features = features
+
+    def numbered(self, first):
+        return dict(enumerate(self.features, first))
 
 
-def added(words):
-    total = 0
-    for word in words:
-        total += WEIGHTS[word]
-    return total
+class Pair(NamedTuple):
+    name: str
+    members: set
 
 
-def numbered(words):
-    numbers = {}
-    for word in words:
-        numbers[word] = len(numbers)
-    return numbers
-
-
-def measured(words):
-    lengths = {}
-    for word in words:
-        lengths[word] = len(word)
-    return lengths
-
-
-def sorted_first(words):
-    words = sorted(words)
-    return listed(words)
-
-
-def each(groups):
-    return [", ".join(group) for _, group in groups.items()]
-
-
-STUDY = Study(WORDS, ["cat"])
-DEPENDENT = {
-    "comprehension": (listed, WORDS),
-    "frozen pairs": (lambda pairs: next(iter(pairs)), frozenset({("a", 1), ("b", 2)})),
-    "builtin": (list, WORDS),
-    "sum of floats": (lambda words: sum(WEIGHTS[word] for word in words), WORDS),
-    "sum of logarithms": (lambda words: sum(math.log(len(word)) for word in words), WORDS),
-    "loop of floats": (added, WORDS),
-    "numbering": (numbered, WORDS),
-    "method": (STUDY.choose, 1),
-    "attribute": (lambda study: study.choose(1), STUDY),
-    "helper": (lambda options: listed(options["words"] - {"cat"}), {"size": [1], "words": WORDS}),
-    "partial": (partial(lambda _, words: tuple(words), words=WORDS), 1),
-    "items": (each, {"a": WORDS}),
-}
-INDEPENDENT = {
-    "membership": (STUDY.count, 1),
-    "sorted": (sorted_first, WORDS),
-    "length": (lambda words: len(list(words)), WORDS),
-    "sum of integers": (lambda words: sum(COUNTS[word] * len(word) for word in words), WORDS),
-    "exact sum": (lambda words: math.fsum(WEIGHTS[word] for word in words), WORDS),
-    "two floats": (added, {"ant", "bee"}),
-    "lengths": (measured, WORDS),
-    "another set": (lambda words: {word.upper() for word in words}, WORDS),
-    "another item": (lambda options: list(options["size"]), {"size": [1], "words": WORDS}),
-    "one member": (listed, {"ant"}),
-    "list": (listed, list(WORDS)),
-    "numbers": (list, {1, 2, 3}),
+CASES = {
+    "argument": (words(), list),
+    "tuples": ({(word, 1) for word in words()}, lambda pairs: next(iter(pairs))),
+    "nested": (defaultdict(list, a=[(1, words())]), lambda groups: list(groups["a"][0][1])),
+    "slots": (Study(frozenset(words())), lambda study: " ".join(study.genes)),
+    "named tuple": (Pair("a", words()), repr),
+    "namespace": (SimpleNamespace(stop=words()), lambda options: repr(options.stop)),
+    "shared": ([words()] * 2, lambda both: (both[0] is both[1], list(both[1]))),
+    "method": (1, Model(words()).numbered),
+    "partial": (1, partial(lambda _, members: tuple(members), members=words())),
+    "new of its type": (words(), lambda members: sorted(type(members)("ab"))),
 }
 
 
-@pytest.mark.parametrize(("function", "argument"), DEPENDENT.values(), ids=DEPENDENT)
-def test_code_that_depends_on_the_order_is_named(function, argument):
-    with pytest.raises(SandboxWarning, match=r"set of strings in the arguments of task .* sorted"):
-        check_set_order("task", function, [(argument,)], {}, Allowed())
+@pytest.mark.parametrize(("argument", "function"), CASES.values(), ids=CASES)
+def test_a_call_lists_a_set_as_the_script_does(executor, argument, function):  # noqa: F811
+    assert executor.submit(function, argument).result() == function(argument)
 
 
-@pytest.mark.parametrize(("function", "argument"), INDEPENDENT.values(), ids=INDEPENDENT)
-def test_other_code_passes(function, argument):
-    assert check_set_order("task", function, [(argument,)], {}, Allowed()) is None
+def listed(members, *_):
+    return list(members), members
+
+
+@pytest.mark.parametrize("chunksize", [{}, {"chunksize": 3}])
+@pytest.mark.parametrize("more", [0, pytest.param(np.ones(2), marks=pytest.mark.long)])
+def test_each_item_of_a_map_has_its_order_and_returns_plain(executor, chunksize, more):  # noqa: F811
+    items = [words(start % 5) for start in range(12)]
+    results = list(executor.map(listed, items, [more] * len(items), **chunksize))
+    assert results == list(map(listed, items))
+    assert {type(members) for _, members in results} == {set}
+
+
+def keep(members):
+    global KEPT
+    KEPT = members
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_native", [False, True])
-def test_executors_refuse_such_a_call_unless_it_is_allowed(is_native):
-    if is_native:
-        require_jail()
-    make = (
-        partial(NativeExecutor.local, 1) if is_native else partial(LocalExecutor, 1, runtime=python_runtime())
-    )
-    line = listed.__code__.co_firstlineno + 1
-    refused = partial(pytest.raises, SandboxWarning, match=f"used by listed, line {line}")
-    with make() as executor:
-        assert executor.submit(sorted_first, WORDS).result() == sorted_first(WORDS)
-        with refused():
-            executor.submit(listed, words=WORDS).result()
-        with refused(), parallel_config(backend="noria", executor=executor):
-            Parallel()([delayed(listed)(WORDS)])
-    with make(allow=[SandboxWarning]) as other:
-        assert list(map(sorted, other.map(listed, [WORDS]))) == [sorted_first(WORDS)]
+def test_keywords_joblibs_tasks_and_initargs_count_too(tier):  # noqa: F811
+    first, second = words(), words(1)
+    with opened(tier, initializer=keep, initargs=[first]) as other:
+        assert other.submit(lambda: list(KEPT)).result() == list(first)
+        assert other.submit(listed, members=second).result() == listed(second)
+        with parallel_config(backend="noria", executor=other):
+            assert Parallel()([delayed(listed)(second)] * 3) == [listed(second)] * 3
+
+
+def test_the_search_survives_cycles_and_chains_and_shows_no_member():
+    cycle = [words()]
+    cycle.append(cycle)
+    chain = []
+    for _ in range(5000):
+        chain = [chain]
+    orders = orders_in([cycle, chain])
+    assert b"word" not in pickle.dumps(orders)
+    assert list(with_orders([set(sorted(cycle[0])), chain], orders)[0]) == list(cycle[0])  # noqa: C414

@@ -33,6 +33,7 @@ class _Observation(NamedTuple):
     filters: tuple[object, ...]
     drawing: frozenset[str]
     orders: tuple[SentOrder, ...]
+    given: tuple[object, ...]
     reads_errors: bool
     checks_floats: bool
 
@@ -43,15 +44,25 @@ def observed(
     filters: tuple[object, ...],
     drawing: frozenset[str],
     orders: tuple[SentOrder, ...],
+    given: tuple[object, ...] = (),
 ) -> Call:
     """Return a call or a group that observes its changeable modules and `subjects`, if it has room.
 
-    `drawing` has the modules whose random generators it observes.
+    `drawing` has the modules whose random generators it observes. `orders` are those of the global sets, and
+    `given` those of the sets among the arguments.
     """
     words = _words_in_head(call.pieces[0]) | _words_in(call.pieces[-1] if any(call.code.arguments) else b"")
     checks_floats = call.runtime != STANDARD.runtime and not words.isdisjoint(FLOAT_CHECKS)
     wanted = _Observation(
-        call.changeable, subjects, call.loggers, filters, drawing, orders, ERRNO in words, checks_floats
+        call.changeable,
+        subjects,
+        call.loggers,
+        filters,
+        drawing,
+        orders,
+        given,
+        ERRNO in words,
+        checks_floats,
     )
     if not any(wanted):
         return call
@@ -80,14 +91,14 @@ _words_in_head: Final = lru_cache(maxsize=4)(_words_in)
 @lru_cache(maxsize=64)
 def _steps(wanted: _Observation, has_initializer: bool, first: int, *, installs: bool) -> tuple[Step, ...]:
     """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
-    modules, subjects, loggers, filters, drawing, orders, reads_errors, checks_floats = wanted
+    modules, subjects, loggers, filters, drawing, orders, given, reads_errors, checks_floats = wanted
     steps: tuple[Step, ...] = ()
     if (loggers or filters) and installs:
         steps += module_steps(first, DIAGNOSTICS, executing(DIAGNOSTICS, "diagnostics_guest"))
         steps += call_steps(first + len(steps), DIAGNOSTICS, "install", loggers, filters)
     # The sets come first, or the observer of globals would take their replacement for a change.
     for is_needed, guest, name, arguments in (
-        (orders, "set_guest", "keep_orders", [orders]),
+        (orders or given, "set_guest", "install", [orders, given]),
         (drawing, "generator_guest", "watch", [sorted(drawing), has_initializer]),
         (reads_errors, "errno_guest", "translate", []),
         (checks_floats, "float_guest", "watch", []),

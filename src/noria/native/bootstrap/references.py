@@ -23,7 +23,7 @@ FOLDER: Final = "/.home/.noria-modules"
 SECTION: Final = struct.Struct("<BI")
 """The kind and the length of a section of the payload."""
 SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS = range(10)
-ZONE, ORDERS = 10, 11
+ZONE, ORDERS, GIVEN_ORDERS = 10, 11, 12
 HINTS: Final = 255
 """The kind of the last sections, which the miner reads too. See `noria.native.hints`."""
 FILE_BYTES: Final = 1 << 20

@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from types import FunctionType
 from typing import Any, Final
@@ -42,6 +43,7 @@ from noria.native.bootstrap.references import (
     FACTS,
     FOLDER,
     FUNCTION,
+    GIVEN_ORDERS,
     INITIALIZER,
     KEPT,
     LINES,
@@ -308,7 +310,8 @@ class Runner:
             # The earlier pickles put the value's long parts into the memo.
             for _ in sections[kind][:-1]:
                 unpickler.load()
-            return unpickler.load()
+            orders = chain.from_iterable(map(marshal.loads, sections[GIVEN_ORDERS]))
+            return set_guest.with_orders(unpickler.load(), orders)
         finally:
             references.code.clear()
 

@@ -1,4 +1,4 @@
-"""Let a global set of strings keep the order that it has in the script. Both tiers run this code.
+"""Let a sent set of strings keep the order that it has in the script. Both tiers run this code.
 
 A worker hashes strings with another seed, and Python offers no way to pass the script's random one on. The
 set therefore gets a subclass that knows the order. Its copies and the sets derived from it are plain.
@@ -7,12 +7,19 @@ The sandbox gets it in compiled form. After a change, run ``python -m noria.func
 """
 
 import sys
+from contextlib import suppress
+from functools import partial
+from hashlib import sha256
 from itertools import chain, filterfalse
-from types import ModuleType
+from operator import is_
+from types import FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 ENCODERS = ("noria_guest.encoder", "noria.work.guest.encoder")
 """The names of the encoder of results in the sandbox and in a jail."""
+SCALARS = {type(None), bool, int, float, str, bytes}
+MEMBERS_MAX = 10_000
+"""Each call pays for sorting a set among its arguments. At this size, that takes a few milliseconds."""
 
 
 def _subclass(kind: Any) -> Any:
@@ -21,8 +28,10 @@ def _subclass(kind: Any) -> Any:
         _order: dict[Any, None]
 
         def __iter__(self) -> Any:
-            added = filterfalse(self._order.__contains__, kind.__iter__(self))
-            return chain(filter(self.__contains__, self._order), added)
+            order = getattr(self, "_order", ())
+            return chain(
+                filter(self.__contains__, order), filterfalse(order.__contains__, kind.__iter__(self))
+            )
 
         def __reduce__(self) -> Any:
             return kind, (list(self),)
@@ -34,7 +43,7 @@ def _subclass(kind: Any) -> Any:
     def pop(self: Any) -> Any:
         for member in self:
             self.remove(member)
-            self._order.pop(member, None)
+            getattr(self, "_order", {}).pop(member, None)
             return member
         return kind.pop(self)
 
@@ -49,11 +58,26 @@ def _subclass(kind: Any) -> Any:
 SUBCLASSES: dict[Any, Any] = {kind: _subclass(kind) for kind in (set, frozenset)}
 
 
-def keep_orders(orders: Any) -> None:
-    """Replace sets. Each order has a module, a variable, an attribute or an empty text, and the members."""
+def has_order(members: Any) -> bool:
+    """Return whether a set has only plain members, and an order that depends on the hash seed."""
+    parts = list(members)
+    for part in parts:
+        parts += part if type(part) is tuple else ()
+    kinds = set(map(type, parts)) - {tuple}
+    return len(members) > 1 and kinds <= SCALARS and not kinds.isdisjoint((str, bytes))
+
+
+def _in_order(plain: Any, members: Any) -> Any:
+    kind = type(plain)
     for encoder in filter(None, map(sys.modules.get, ENCODERS)):
-        for kind, subclass in SUBCLASSES.items():
-            encoder.WRITERS[subclass] = lambda writer, members, kind=kind: writer.unordered(kind(members))
+        encoder.WRITERS[SUBCLASSES[kind]] = lambda writer, members: writer.unordered(kind(members))
+    ordered = SUBCLASSES[kind](plain)
+    ordered._order = dict.fromkeys(members)
+    return ordered
+
+
+def keep_orders(orders: Any) -> None:
+    """Replace globals. Each order has a module, a variable, an attribute or an empty text, and the members."""
     made: dict[int, Any] = {}
     for module, name, attribute, members in orders:
         owner: Any = sys.modules.get(module)
@@ -64,9 +88,109 @@ def keep_orders(orders: Any) -> None:
         plain = variables.get(name)
         if type(plain) in SUBCLASSES:
             # Two names of one set stay that.
-            _, ordered = made.setdefault(id(plain), (plain, SUBCLASSES[type(plain)](plain)))
-            ordered._order = dict.fromkeys(members)
+            _, ordered = made.setdefault(id(plain), (plain, _in_order(plain, members)))
             if isinstance(owner, type):
                 type.__setattr__(owner, name, ordered)
             else:
                 variables[name] = ordered
+
+
+def orders_in(value: Any) -> tuple[Any, ...]:
+    """In the script, return the orders of the sets in arguments.
+
+    Each has a hash of the members, and their positions in a sorted list. So it shows no member of a set that
+    is not sent.
+    """
+    orders: dict[bytes, Any] = {}
+
+    def note(plain: Any, digest: bytes, members: Any) -> Any:
+        positions = {member: position for position, member in enumerate(members)}
+        orders.setdefault(digest, tuple(map(positions.get, plain)))
+        return plain
+
+    # Such a chain of objects is usually too long to be sent.
+    with suppress(RecursionError):
+        _replaced(value, note, {})
+    return tuple(orders.items())
+
+
+def with_orders(value: Any, orders: Any) -> Any:
+    """In a call, return arguments whose sets have the `orders_in` the script."""
+    known = dict(orders)
+
+    def replace(plain: Any, digest: bytes, members: Any) -> Any:
+        return _in_order(plain, [members[at] for at in known[digest]]) if digest in known else plain
+
+    with suppress(RecursionError):
+        return _replaced(value, replace, {}) if known else value
+    return value
+
+
+def install(of_globals: Any, orders: Any) -> None:
+    """As a step in the sandbox, give orders to the sets that are built so far, and to those decoded later."""
+    keep_orders(of_globals)
+    if orders:
+        program = sys._getframe(1).f_locals["self"]
+        decode = program.value
+        with_orders(program.objects, orders)
+        program.value = lambda data: with_orders(decode(data), orders)
+
+
+def _replaced(value: Any, replace: Any, seen: dict[int, Any]) -> Any:
+    """Replace the sets in containers and plain objects, without running the user's code.
+
+    Only a tuple is made anew. `seen` has each visited value with its replacement.
+    """
+    if id(value) in seen:
+        return seen[id(value)][1]
+    seen[id(value)] = value, value
+    kind = type(value)
+    if kind in SUBCLASSES and len(value) <= MEMBERS_MAX and has_order(value):
+        members = sorted(value, key=ascii)
+        seen[id(value)] = value, replace(value, sha256(ascii(members).encode()).digest()[:16], members)
+    elif kind is MethodType:
+        _replaced(value.__self__, replace, seen)
+    elif kind is partial:
+        state = value.__reduce__()[2]
+        if (new := _replaced(state, replace, seen)) is not state:
+            value.__setstate__(new)
+    else:
+        keys, parts, put = _parts(value)
+        if SCALARS.issuperset(map(type, parts)):
+            return value
+        made = [part if type(part) in SCALARS else _replaced(part, replace, seen) for part in parts]
+        if put is not None:
+            for key, part, new in zip(keys, parts, made, strict=False):
+                if new is not part:
+                    put(value, key, new)
+        elif not all(map(is_, parts, made)):
+            seen[id(value)] = value, tuple.__new__(kind, made)
+    return seen[id(value)][1]
+
+
+def _parts(value: Any) -> tuple[Any, Any, Any]:
+    """Return the keys and parts of a value, and the function that replaces one."""
+    kind = type(value)
+    if issubclass(kind, dict):
+        return [*dict.keys(value)], [*dict.values(value)], dict.__setitem__
+    if issubclass(kind, list):
+        return range(list.__len__(value)), list.copy(value), list.__setitem__
+    if issubclass(kind, tuple):
+        return (), [*tuple.__iter__(value)], None
+    if not (has_plain_pickle(kind) or hasattr(kind, "__dataclass_fields__") or kind is SimpleNamespace):
+        return (), (), None
+    found = {}
+    for base in kind.__mro__:
+        for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
+            with suppress(AttributeError):
+                found |= {name: slot.__get__(value)} if type(slot) is MemberDescriptorType else {}
+    with suppress(AttributeError):
+        found |= object.__getattribute__(value, "__dict__")
+    return [*found], [*found.values()], object.__setattr__
+
+
+def has_plain_pickle(kind: type) -> bool:
+    """Return whether a copy of an instance has just its attributes."""
+    hooks = "__getstate__", "__reduce__", "__reduce_ex__"
+    is_code = issubclass(kind, (type, ModuleType, FunctionType))
+    return not is_code and all(getattr(kind, hook) is getattr(object, hook) for hook in hooks)

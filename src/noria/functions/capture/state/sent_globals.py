@@ -17,6 +17,7 @@ from noria.functions.capture.state.computed_names import NamedGlobals
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
 from noria.work.carried.generator_guest import generators_in
+from noria.work.carried.set_guest import has_order, has_plain_pickle
 
 SentOrder: TypeAlias = tuple[str, str, str, tuple[Any, ...]]
 """An entry for `set_guest.keep_orders`."""
@@ -46,8 +47,7 @@ def set_orders(
     return tuple(
         (module, name, attribute, tuple(members))
         for module, name, attribute, members in sets
-        if id(members) in wanted and len(members) > 1 and all(map(_is_plain, members))
-        if any(map(has_text, members))
+        if id(members) in wanted and has_order(members)
     )
 
 
@@ -57,11 +57,6 @@ def order_digests(variables: NamedGlobals, code: Iterable[object]) -> dict[str, 
         f"the order of the set {attribute or name} (use sorted)": blake3(repr(members).encode()).hex()[:16]
         for _, name, attribute, members in set_orders(variables, code, only_listed=True)
     }
-
-
-def has_text(member: object) -> bool:
-    """Return whether the hash of a set's member depends on the hash seed."""
-    return isinstance(member, str | bytes) or (type(member) is tuple and any(map(has_text, member)))
 
 
 def _listed_by(function: FunctionType) -> frozenset[str]:
@@ -92,16 +87,5 @@ def _places(variables: NamedGlobals, sent: set[int]) -> Iterator[tuple[str, str,
         value = namespace.get(name)
         yield module, name, "", value
         kind = type(value)
-        if id(value) in sent if issubclass(kind, type) else id(kind) in sent and _has_plain_pickle(kind):
+        if id(value) in sent if issubclass(kind, type) else id(kind) in sent and has_plain_pickle(kind):
             yield from ((module, name, *item) for item in list(attribute_of(value, "__dict__", {}).items()))
-
-
-def _has_plain_pickle(kind: type) -> bool:
-    hooks = "__getstate__", "__reduce__", "__reduce_ex__"
-    return all(getattr(kind, hook) is getattr(object, hook) for hook in hooks)
-
-
-def _is_plain(member: object) -> bool:
-    if type(member) is tuple:
-        return all(map(_is_plain, member))
-    return member is None or type(member) in (str, bytes, int, float, bool)
