@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 import sys
 from collections.abc import Collection
+from inspect import GEN_CREATED, getgeneratorstate
 from types import GeneratorType
 from typing import Final
 

@@ -20,6 +20,8 @@ ENCODERS = ("noria_guest.encoder", "noria.work.guest.encoder")
 SCALARS = {type(None), bool, int, float, str, bytes}
 MEMBERS_MAX = 10_000
 """Each call pays for sorting a set among its arguments. At this size, that takes a few milliseconds."""
+DEPTH_MAX = 100
+"""A longer chain of objects would take too much of Python's stack."""
 
 
 def _subclass(kind: Any) -> Any:
@@ -77,7 +79,7 @@ def _in_order(plain: Any, members: Any) -> Any:
 
 
 def keep_orders(orders: Any) -> None:
-    """Replace globals. Each order has a module, a variable, an attribute or an empty text, and the members."""
+    """Replace globals. An order has a module, a variable, an attribute or an empty text, and the members."""
     made: dict[int, Any] = {}
     for module, name, attribute, members in orders:
         owner: Any = sys.modules.get(module)
@@ -108,9 +110,7 @@ def orders_in(value: Any) -> tuple[Any, ...]:
         orders.setdefault(digest, tuple(map(positions.get, plain)))
         return plain
 
-    # Such a chain of objects is usually too long to be sent.
-    with suppress(RecursionError):
-        _replaced(value, note, {})
+    _replaced(value, note, {})
     return tuple(orders.items())
 
 
@@ -121,9 +121,7 @@ def with_orders(value: Any, orders: Any) -> Any:
     def replace(plain: Any, digest: bytes, members: Any) -> Any:
         return _in_order(plain, [members[at] for at in known[digest]]) if digest in known else plain
 
-    with suppress(RecursionError):
-        return _replaced(value, replace, {}) if known else value
-    return value
+    return _replaced(value, replace, {}) if known else value
 
 
 def install(of_globals: Any, orders: Any) -> None:
@@ -136,7 +134,7 @@ def install(of_globals: Any, orders: Any) -> None:
         program.value = lambda data: with_orders(decode(data), orders)
 
 
-def _replaced(value: Any, replace: Any, seen: dict[int, Any]) -> Any:
+def _replaced(value: Any, replace: Any, seen: dict[int, Any], depth: int = DEPTH_MAX) -> Any:
     """Replace the sets in containers and plain objects, without running the user's code.
 
     Only a tuple is made anew. `seen` has each visited value with its replacement.
@@ -145,20 +143,21 @@ def _replaced(value: Any, replace: Any, seen: dict[int, Any]) -> Any:
         return seen[id(value)][1]
     seen[id(value)] = value, value
     kind = type(value)
+    visit = partial(_replaced, replace=replace, seen=seen, depth=depth - 1)
     if kind in SUBCLASSES and len(value) <= MEMBERS_MAX and has_order(value):
         members = sorted(value, key=ascii)
         seen[id(value)] = value, replace(value, sha256(ascii(members).encode()).digest()[:16], members)
     elif kind is MethodType:
-        _replaced(value.__self__, replace, seen)
+        visit(value.__self__)
     elif kind is partial:
         state = value.__reduce__()[2]
-        if (new := _replaced(state, replace, seen)) is not state:
+        if (new := visit(state)) is not state:
             value.__setstate__(new)
     else:
         keys, parts, put = _parts(value)
-        if SCALARS.issuperset(map(type, parts)):
+        if depth <= 0 or SCALARS.issuperset(map(type, parts)):
             return value
-        made = [part if type(part) in SCALARS else _replaced(part, replace, seen) for part in parts]
+        made = [part if type(part) in SCALARS else visit(part) for part in parts]
         if put is not None:
             for key, part, new in zip(keys, parts, made, strict=False):
                 if new is not part:
