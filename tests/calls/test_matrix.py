@@ -10,7 +10,7 @@ import pytest
 from tests.calls.callees import NO_CALLEE, callees
 from tests.calls.cases import CHANGES, HOMES, REACHES, STARTS, WAYS, Case, all_cases, sample
 from tests.calls.holders import HOLDERS
-from tests.calls.matrix import TIERS, judge
+from tests.calls.matrix import TIERS, judge, run_cases
 from tests.calls.paths import PATHS
 from tests.cases import CASES
 from tests.fixtures import REPOSITORY
@@ -59,6 +59,15 @@ def test_the_scripts_own_type_variables_travel(python, tier):
     code = f"from tests.calls.matrix import Case, run_cases; print(*run_cases({tier!r}, [{case!r}]))"
     printed = subprocess.check_output([python, "-c", code], cwd=REPOSITORY, text=True)
     assert "outcome='same'" in printed
+
+
+@pytest.mark.long
+def test_a_module_is_imported_again_unless_its_code_or_its_generator_would_differ(monkeypatch):
+    require_jail()
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    outcomes = {"patch": "same", "reload": "same", "mutation": "refused", "edited": "refused"}
+    cases = [Case("module", "generator", change, "import", "script", "submit") for change in outcomes]
+    assert {case.change: outcome for case, outcome, _ in run_cases("native", cases)} == outcomes
 
 
 @pytest.mark.soak

@@ -119,13 +119,9 @@ class ImageWarnings:
             )
         for variable, reason in plan.left_out.items():
             value = namespace(sys.modules.get(variable.module)).get(variable.name)
-            is_begun = (
-                type(value) is GeneratorType and inspect.getgeneratorstate(value) != inspect.GEN_CREATED
-            )
+            is_begun = type(value) is GeneratorType and getgeneratorstate(value) != GEN_CREATED
             if is_begun and variable.module in plan.again:
-                self.refuse(
-                    f"the generator {variable} would start anew in a call: pass its items as arguments"
-                )
+                self.refuse(f"the generator {variable} would start anew in a call: pass the call its items")
             if variable.is_cache:
                 self.warn(f"{variable} stays behind ({reason}), so calls compute its entries again")
         # Such code may skip its training or get half a gradient, and then raises nothing that would show it.
