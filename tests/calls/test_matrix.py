@@ -62,9 +62,8 @@ def test_the_scripts_own_type_variables_travel(python, tier):
 
 
 @pytest.mark.long
-def test_a_module_is_imported_again_unless_its_code_or_its_generator_would_differ(monkeypatch):
+def test_a_module_is_imported_again_unless_its_code_or_its_generator_would_differ():
     require_jail()
-    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
     outcomes = {"patch": "same", "reload": "same", "mutation": "refused", "edited": "refused"}
     cases = [Case("module", "generator", change, "import", "script", "submit") for change in outcomes]
     assert {case.change: outcome for case, outcome, _ in run_cases("native", cases)} == outcomes
