@@ -178,7 +178,7 @@ def _parts(value: Any) -> tuple[Any, Any, Any]:
         return (), [*tuple.__iter__(value)], None
     if not (has_plain_pickle(kind) or hasattr(kind, "__dataclass_fields__") or kind is SimpleNamespace):
         return (), (), None
-    found = {}
+    found: dict[str, Any] = {}
     for base in kind.__mro__:
         for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
             with suppress(AttributeError):
