@@ -9,9 +9,11 @@ A script with only the usual filters and a terminal sends nothing, so its units 
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 import sys
+import time
 import warnings
 from collections import defaultdict
 from collections.abc import Iterator
@@ -20,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from noria.primitives.text import printable
 from noria.primitives.voice import warn
-from noria.work.carried.diagnostics_guest import CONTINUED, LEVELS, LOGURU
+from noria.work.carried.diagnostics_guest import CONTINUED, FIELDS, LEVELS, LOGURU
 from noria.work.units.logs import CUT, GAP, SEALED_LOG_BYTES_MAX
 
 IGNORED_ANYWAY: Final = (DeprecationWarning, PendingDeprecationWarning, ImportWarning, ResourceWarning)
@@ -34,10 +36,11 @@ FLOATING_POINT: Final = (
 NUMBERS: Final = {name: number for number, name in LEVELS.items()}
 _FIELD: Final = r"([^|\]\n]{1,200})"
 RECORD: Final = re.compile(
-    rf"\[({'|'.join(NUMBERS)}|[0-9]{{1,3}})\|{_FIELD}\|{_FIELD}:([0-9]{{1,9}})\|{_FIELD}\] "
-    rf"(.*(?:{re.escape(CONTINUED)}.*)*)"
+    rf"\[({'|'.join(NUMBERS)}|[0-9]{{1,3}})\|{_FIELD}\|{_FIELD}:([0-9]{{1,9}})\|{_FIELD}"
+    r"(?:\|([0-9]{1,10}\.[0-9]{3}))?\] "
+    rf"(.*(?:{re.escape(CONTINUED)}.*)*)(?:{re.escape(FIELDS)}(.*))?"
 )
-"""Matches a record such as ``[INFO|study.fits|run.py:12|fit] converged``."""
+"""Matches a record such as ``[INFO|study.fits|run.py:12|fit] converged``. A native one has its time."""
 
 Filter = tuple[str, str, str, str, str, int]
 """An action, a message's pattern, the module and the name of a class, a module's pattern, and a line."""
@@ -83,13 +86,16 @@ class Diagnostics(NamedTuple):
         if not (self.loggers and log):
             return
         for found in RECORD.finditer(log.decode(errors="replace")):
-            level, name, file, line, function, text = (printable(one) for one in found.groups())
-            number = NUMBERS.get(level) or int(level)
-            _handle(name, number, file, int(line), function, text.replace(CONTINUED, "\n"))
+            level, name, file, line, function, when, text, fields = map(printable, found.groups(""))
+            place = file, int(line), function
+            # A miner's clock may be ahead.
+            created = min(float(when or "inf"), time.time())
+            text = text.replace(CONTINUED, "\n")
+            _handle(name, NUMBERS.get(level) or int(level), place, created, text, _extra(fields))
         if GAP.search(log) or CUT in log or len(log) == SEALED_LOG_BYTES_MAX:
             text = "records may be missing here, because a unit keeps only 64 KiB of its log: lower chunksize"
             for name in self.loggers:
-                _handle(name, logging.WARNING, "noria", 0, "noria", text, propagates=False)
+                _handle(name, logging.WARNING, ("noria", 0, "noria"), time.time(), text, {}, propagates=False)
 
 
 NO_DIAGNOSTICS: Final = Diagnostics()
@@ -123,17 +129,42 @@ def _pattern(given: re.Pattern[str] | str | None) -> str:
     return rf"{re.escape(given)}\Z" if isinstance(given, str) else given.pattern if given else ""
 
 
+def _extra(text: str) -> dict[str, Any]:
+    """Read the untrusted extra fields of a record."""
+    try:
+        fields = json.loads(text or "{}").items()
+    except (ValueError, RecursionError, AttributeError):
+        return {}
+    return {printable(name): printable(value) if type(value) is str else value for name, value in fields}
+
+
 def _handle(
-    name: str, level: int, file: str, line: int, function: str, text: str, *, propagates: bool = True
+    name: str,
+    level: int,
+    place: tuple[str, int, str],
+    created: float,
+    text: str,
+    extra: dict[str, Any],
+    *,
+    propagates: bool = True,
 ) -> None:
+    file, line, function = place
     if name == LOGURU:
+
+        def restore(record: Any) -> None:
+            when = record["time"].fromtimestamp(created, record["time"].tzinfo)
+            record.update(function=function, line=line, time=when, extra=record["extra"] | extra)
+
         if _has_loguru_file():
-            logger = sys.modules["loguru"].logger.patch(lambda one: one.update(function=function, line=line))
-            logger.log(LEVELS.get(level, level), text)
+            sys.modules["loguru"].logger.patch(restore).log(LEVELS.get(level, level), text)
         return
     record = logging.getLogRecordFactory()(name, level, file, line, text, (), None, function)
-    # A format may name a field that the call has given with `extra`, and that has not returned.
-    record.__dict__ = defaultdict(lambda: "?", vars(record))
+    record.relativeCreated += (created - record.created) * 1000
+    record.created = created
+    record.msecs = round(created * 1000) % 1000
+    # No field may replace a usual one, and a format may name a field that was not plain enough to return.
+    fields = {key: value for key, value in extra.items() if not hasattr(record, key)}
+    record.__dict__ = defaultdict(lambda: "?", fields | vars(record))
     for logger in _loggers_from(name):
         for handler in filter(_is_beyond_terminal, logger.handlers.copy()):
             try:

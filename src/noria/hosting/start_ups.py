@@ -32,6 +32,9 @@ UPDATE_SECONDS: Final = 2 * START_SECONDS
 START_PATIENCES: Final = 2
 """What an update adds to the members' patience of a minute, so that they wait for `UPDATE_SECONDS`."""
 
+FAILED_LOG_BYTES: Final = 4096
+"""The answer to a failed update is this much of the end of its log. The members' signed head covers it."""
+
 UNDER_WAY: Final = 202
 """A host's answer to an update that is still open. The owner asks the same host again for the result."""
 TOO_SLOW: Final = 408

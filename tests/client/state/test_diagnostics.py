@@ -1,6 +1,7 @@
 """Calls get the script's warning filters, and the script's handlers get the calls' log records."""
 
 import logging
+import time
 import warnings
 
 import pytest
@@ -13,7 +14,7 @@ from noria.work.units.logs import clip
 pytestmark = pytest.mark.slow
 
 STUDY = """
-import logging, warnings
+import logging, time, warnings
 class Doubt(UserWarning): pass
 def fit(number):
     print("a print", end="")
@@ -24,6 +25,11 @@ def doubtful(kind=RuntimeWarning):
     warnings.warn("too few samples", kind)
     return 3
 def lenient(): warnings.simplefilter("ignore")
+def tagged():
+    logging.getLogger("study").info("a\\nb", extra={"sample": "s]1\\x1b", "sizes": [1, 2.5], "odd": object()})
+    logged = time.time()
+    time.sleep(0.05)
+    return logged
 """
 
 
@@ -51,6 +57,22 @@ def test_records_reach_the_scripts_file(executor, load, log_file):
     assert log_file.read_text() == "".join(
         f"INFO study.fits fit:6 fit {n}: 100 %\nconverged\n" for n in (0, 1)
     )
+
+
+def test_a_record_keeps_its_plain_fields_and_a_native_one_its_time(executor, load, log_file):
+    form = logging.Formatter("%(created)f %(message)s %(sample)s %(sizes)s %(odd)s")
+    logging.getLogger("study").handlers[0].setFormatter(form)
+    began = time.time()
+    logged = executor.submit(load(STUDY).tagged).result()
+    created, _, rest = log_file.read_text().partition(" ")
+    assert rest == "a\nb s]1\\x1b [1, 2.5] ?\n"
+    assert began < float(created) < (logged + 0.001 if isinstance(executor, NativeExecutor) else time.time())
+
+
+@pytest.mark.parametrize("fields", [b'{"msg": "other", "getMessage": 1, "args": [1]}', b"[]", b"[" * 9_000])
+def test_a_miners_fields_replace_nothing(log_file, fields):
+    Diagnostics.of_script().forward(b"[ERROR|study|a.py:1|f|9999999999.000] text\n\t= %b\n" % fields)
+    assert log_file.read_text() == "ERROR study f:1 text\n"
 
 
 def test_a_handler_that_raises_costs_no_result(executor, load, log_file, capsys):

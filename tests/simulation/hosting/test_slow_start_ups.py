@@ -94,7 +94,10 @@ async def a_slow_start_up_succeeds(world):
 
 async def a_slow_failure_reaches_the_owner(world):
     shop = await SlowShop().start(world, THREE_TIMES_SLOWER)
-    assert isinstance(await shop.deploy(BROKEN.encode()), StartFailed)
+    error = await shop.deploy(BROKEN.encode())
+    assert isinstance(error, StartFailed)
+    assert str(error).startswith("[noria: only the end of the log follows")
+    assert str(error).endswith("a line\nthe cause")
     assert (shop.terms, shop.starts) == ([0, 0, 0], 3)
 
 

@@ -21,7 +21,9 @@ class Sandbox:
     async def start(self, app: App, chunks: Chunks) -> Ran:
         await asyncio.sleep(RUN_SECONDS)
         is_broken = BROKEN in _read(app.version, PROGRAM, chunks)
-        return Ran(app.start_state, Status.FAILED if is_broken else Status.OK, fuel=FUEL)
+        if is_broken:
+            return Ran(app.start_state, Status.FAILED, log=b"a line\n" * 1000 + b"the cause", fuel=FUEL)
+        return Ran(app.start_state, fuel=FUEL)
 
     async def warm_up(self, app: App, chunks: Chunks) -> None:
         await asyncio.sleep(RUN_SECONDS)

@@ -46,7 +46,7 @@ from noria.hosting.messages import (
 )
 from noria.hosting.runner import Runner
 from noria.hosting.snapshots import ServiceSnapshot
-from noria.hosting.start_ups import START_SECONDS, TOO_SLOW
+from noria.hosting.start_ups import FAILED_LOG_BYTES, START_SECONDS, TOO_SLOW
 from noria.hosting.state import state_of
 from noria.hosting.version import InvalidVersion, Update
 from noria.hosting.worker import REQUEST_FUEL, START_FUEL
@@ -335,9 +335,8 @@ class Replica:
             raise
         response = done.response
         if done.status != Outcome.OK:
-            response = (
-                _failure(done.status) if write.request else done.log[-4096:] or done.status.name.encode()
-            )
+            log_end = done.log[-FAILED_LOG_BYTES:] or done.status.name.encode()
+            response = _failure(done.status) if write.request else log_end
         self.meter.charge(done.fuel, gateway)
         line = b"update " + done.status.name.lower().encode()
         if write.request:

@@ -13,6 +13,8 @@ from typing import Any
 LEVELS = {10: "DEBUG", 20: "INFO", 30: "WARNING", 40: "ERROR", 50: "CRITICAL"}
 CONTINUED = "\n\t| "
 """Replaces each line break within a record."""
+FIELDS = "\n\t= "
+"""Precedes the JSON of a record's extra fields, after its text."""
 LOGURU = "<loguru>"
 """Stands for loguru's only logger."""
 
@@ -82,6 +84,8 @@ def print_records(names: Any) -> None:
 def _printer() -> Any:
     import logging
 
+    usual = {*vars(logging.LogRecord("", 0, "", 0, "", (), None)), "message", "asctime", "_is_printed"}
+
     class Printer(logging.Handler):
         def __init__(self, name: str) -> None:
             super().__init__()
@@ -97,7 +101,9 @@ def _printer() -> Any:
             record._is_printed = True
             try:
                 text = self.format(record)
-                _print(record.levelno, record.name, record.filename, record.lineno, record.funcName, text)
+                place = record.name, record.filename, record.lineno, record.funcName
+                extra = {name: value for name, value in vars(record).items() if name not in usual}
+                _print(record.levelno, place, record.created, text, extra)
             except Exception:
                 self.handleError(record)
 
@@ -108,8 +114,10 @@ def _printer() -> Any:
 def _watch_loguru() -> None:
     def sink(text: Any) -> None:
         record = text.record
-        place = record["file"].name, record["line"], record["function"]
-        _print(record["level"].no, LOGURU, *place, text.removesuffix("\n"))
+        place = LOGURU, record["file"].name, record["line"], record["function"]
+        _print(
+            record["level"].no, place, record["time"].timestamp(), text.removesuffix("\n"), record["extra"]
+        )
 
     try:
         logger = __import__("loguru").logger
@@ -120,7 +128,21 @@ def _watch_loguru() -> None:
         return
 
 
-def _print(level: int, name: str, file: str, line: int, function: str, text: str) -> None:
+def _print(level: int, place: tuple[str, str, int, str], created: float, text: str, extra: Any) -> None:
     stream: Any = sys.__stderr__
-    head = f"[{LEVELS.get(level, level)}|{name}|{file}:{line}|{function}] "
-    stream.write(head + text.replace("\n", CONTINUED) + "\n")
+    name, file, line, function = place
+    # The sandbox's clock counts fuel, so the time of arrival is nearer to the truth.
+    when = "" if sys.platform == "wasi" else f"|{created:.3f}"
+    head = f"[{LEVELS.get(level, level)}|{name}|{file}:{line}|{function}{when}] "
+    fields = ", ".join(filter(None, map(_field, extra.items())))
+    stream.write(head + text.replace("\n", CONTINUED) + (fields and f"{FIELDS}{{{fields}}}") + "\n")
+
+
+def _field(item: tuple[str, Any]) -> str:
+    """Return a name and its value as they stand in a JSON object, or nothing unless the value is plain."""
+    import json
+
+    try:
+        return json.dumps(dict([item]))[1:-1]
+    except (TypeError, ValueError, RecursionError):
+        return ""
