@@ -188,8 +188,7 @@ def test_equal_lines_differ_and_resume_unchanged(tmp_path):
         done = subprocess.run([*command, *options], cwd=tmp_path, capture_output=True, text=True, check=True)
         return done, [json.loads(line)["result"] for line in (done.stdout or output.read_text()).splitlines()]
 
-    done, results = run("-o", "out")
-    assert "draw.py, line 2 seeds a generator" in done.stderr
+    results = run("-o", "out")[1]
     kept = output.read_text().splitlines()[2]
     output.write_text(f"{kept}\n")
     assert run("-o", "out")[1] == results == run("--seed", str(json.loads(kept)["seed"]))[1]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -13,6 +13,7 @@ from typing import Final
 
 from noria.batch.edits import LineEdits
 from noria.batch.lookups import ScriptLookups
+from noria.batch.observing import ScriptObserver
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.diagnostics.lookups import ELSEWHERE, Lookups
@@ -34,14 +35,14 @@ from noria.client.files.places import (
     with_folders,
 )
 from noria.client.files.renaming import UNCHANGED
+from noria.client.files.report import FileReport
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.resume.interrupted import bring_back_missing
-from noria.functions.capture.origins import CannotTravel
+from noria.functions.capture.origins import CannotTravel, ImportNotSent
 from noria.functions.capture.scripts import Script, ScriptFunction
 from noria.functions.capture.versions import NATIVE_SCRIPTS, VersionReport
 from noria.functions.preludes.clock import may_read_clock, with_clock
-from noria.functions.preludes.file_setup import with_observers
 from noria.functions.preludes.shortcuts import script_with_shortcuts
 from noria.functions.zones import local_zone
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
@@ -100,8 +101,8 @@ class UnitFolder:
         The places of ``--writes``, what delivers their files, and what repeats a call after a clash, or None.
     outside
         The paths outside the current folder, or None.
-    lookups
-        Checks a script's calls, once `function` has selected one.
+    lookups, observer
+        Check a script's calls, once `function` has selected one.
 
     Raises
     ------
@@ -133,6 +134,7 @@ class UnitFolder:
         self._current: CurrentFolder | None = None
         self._is_native = bool(native_bytes)
         self.lookups: ScriptLookups | None = None
+        self.observer: ScriptObserver | None = None
         self.places: WrittenPlaces | None = None
         self.writer: PlaceWriter | None = None
         self.line: TurnLine | None = None
@@ -218,6 +220,13 @@ class UnitFolder:
         """Return the function that the units call, in the script's place among the files."""
         assert self._script is not None
         called = script.function(name, self._home)
+        if (
+            ImportNotSent.__name__ not in self.allowed
+            and (whole := script.with_optional_packages()) != script
+        ):
+            called = replace(whole.function(name, self._home), former=called)
+            script = whole
+        self.observer = ScriptObserver(script, self.allowed)
         self._reads_clock = script.may_read_clock
         VersionReport(NATIVE_SCRIPTS, self.allowed).add(called.versions)
         lookups = self._lookups or ExecutorFiles(allowed=self.allowed).lookups
@@ -229,10 +238,22 @@ class UnitFolder:
 
     def observed(self, archive: bytes) -> bytes:
         """Return a script's input with observers, shortcuts and the time. Its line's id omits them."""
-        subjects = "files" if self.lookups and self.lookups.may_look else ""
+        assert self.observer is not None
         reads_clock = self._reads_clock or may_read_clock(split(archive)[1])
-        archive = script_with_shortcuts(with_observers(archive, subjects) if subjects else archive)
+        archive = script_with_shortcuts(self.observer.observed(archive))
         return with_clock(archive, time.time_ns(), local_zone()) if reads_clock else archive
+
+    def judge(
+        self, notices: Iterable[str], own: Collection[str], report: FileReport, line: int | None = None
+    ) -> None:
+        """Raise the first difference that a script's call has met, unless it is allowed.
+
+        `own` has the names of the files that the call has written.
+        """
+        assert self.lookups is not None
+        assert self.observer is not None
+        self.lookups.review(own, report)
+        self.observer.judge(notices, line)
 
     def program(self, program: ProgramId) -> ProgramId:
         """Return what stands for the program in the id of a line's record."""

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import ast
-import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
+from noria.batch.observing import for_script
 from noria.batch.reporting import BatchReporter
-from noria.client.files.diagnostics.lookups import CALLS_MAX, Lookups, surprises
+from noria.client.files.diagnostics.lookups import CALLS_MAX, OBSERVED_TIMES, Lookups, surprises
 from noria.client.files.renaming import UNCHANGED
-from noria.client.files.unit_files import UnitFiles
+from noria.client.files.report import FileReport
 from noria.client.survey import survey
 from noria.functions.capture.scripts import Script
-from noria.functions.preludes.gaps import may_look_for_files
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.text import one_line
 from noria.primitives.voice import Once
@@ -20,13 +19,7 @@ from noria.work.files.source import FolderSource
 
 
 class ScriptLookups:
-    """Checks a script called `name`, its first arguments and its calls' reports. Each warning comes once.
-
-    Attributes
-    ----------
-    may_look
-        Whether the script has a word with which it could look for a file.
-    """
+    """Checks a script called `name`, its first arguments and its calls' reports. Each warning comes once."""
 
     def __init__(
         self,
@@ -43,10 +36,9 @@ class ScriptLookups:
         self._calls = 0
         self._warned = Once()
         texts = [text for _, text in script.sources.values()]
-        self.may_look = may_look_for_files(texts)
         body = [each for text in texts for each in parse_quietly(text).body if not _is_main_block(each)]
         nodes = [node for statement in body for node in ast.walk(statement)]
-        self._names = {getattr(node, "attr", getattr(node, "id", "")) for node in nodes}
+        self._names = {getattr(node, "attr", getattr(node, "id", "")) for node in nodes} - OBSERVED_TIMES
         self._check(
             [node.value for node in nodes if isinstance(node, ast.Constant) and type(node.value) is str]
         )
@@ -57,10 +49,10 @@ class ScriptLookups:
             self._calls += 1
             self._check(survey(None, values).strings)
 
-    def review(self, files: UnitFiles) -> None:
-        """Check what a finished call has looked for. It may raise `FileNotSent`."""
-        for category, text in self._review(files.returned, files.report).items():
-            self._warn(category, with_file_flags(text))
+    def review(self, own: Collection[str], report: FileReport) -> None:
+        """Check what a call with these `own` files has looked for. It may raise `FileNotSent`."""
+        for category, text in self._review(own, report).items():
+            self._warn(category, for_script(text))
 
     def _check(self, texts: list[str]) -> None:
         for category, text in surprises(self._names, texts, self._source).items():
@@ -69,12 +61,6 @@ class ScriptLookups:
     def _warn(self, category: type[Warning], text: str) -> None:
         if self._warned.claim(category):
             self._reporter.warn(one_line(text))
-
-
-def with_file_flags(text: str) -> str:
-    """Reword a message about a missed file. A line's arguments are only text, so no `Path` would help."""
-    text = re.sub(r", (because writes=|which stays on).*?(?=\. To accept|\Z)", ": name it with --files", text)
-    return text.partition(", or wait for that call")[0]
 
 
 def _is_main_block(statement: ast.stmt) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -21,7 +21,15 @@ from noria.batch.inputs.parameters import read_parameters
 from noria.batch.inputs.reading import InputFormat, Inputs, open_inputs
 from noria.batch.reporting import QUIET, REFRESH_SECONDS, BatchProgress, BatchReporter
 from noria.batch.results import Entry, FileResults, OnRecord, StreamResults, held_results
-from noria.batch.script import CallResult, line_archive, python_runtime, result_record, reviewed, unit_of
+from noria.batch.script import (
+    CallResult,
+    line_archive,
+    python_runtime,
+    result_record,
+    review_stored,
+    reviewed,
+    unit_of,
+)
 from noria.batch.unit_io import STDIO
 from noria.batch.units import UnitLimits, show_pool
 from noria.client.dispatch.labels import call_label
@@ -36,6 +44,7 @@ from noria.primitives.voice import Once
 from noria.work.errors import ArchiveTooLarge
 from noria.work.folders import compiled_folder
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.runtimes.catalogue import pinned
 from noria.work.units.ids import ProgramId, UnitId, blob_id, unit_id
 from noria.work.workers import MachineFailure, ProgramSource, WorkerPool
 
@@ -157,13 +166,13 @@ class MapRunner(ABC):
         """The program's id, combined with that of the folder with which the run began."""
         return self.folder.program(self._program)
 
-    def unit_id(self, archive: bytes, fuel: int | None = None) -> UnitId:
-        """Return the id that identifies the call in the results file, or its id with this `fuel`.
+    def unit_id(self, archive: bytes, fuel: int | None = None, program: ProgramId | None = None) -> UnitId:
+        """Return the call's id in the results file, or its id with this `fuel` and `program`.
 
         It uses the highest fuel limit and ignores a second attempt with scratch space, so it is the same
         under `noria run` and `noria job run`.
         """
-        return unit_id(self.program, blob_id(archive), fuel or self.fuel)
+        return unit_id(program or self.program, blob_id(archive), fuel or self.fuel)
 
     def take_void(self) -> set[str]:
         """Return the ids of the records that have become void since the last call."""
@@ -303,6 +312,7 @@ def map_lines(
                 after_runner.callback(line_map.drop_void)
                 if isinstance(results, FileResults):
                     results.discard_earlier(runner.banned_miners())
+                    review_stored(results, runner.folder)
                     after_runner.callback(line_map.drop_suspects, results)
                 run = supervise or LineMap.run
                 run(line_map, inputs)
@@ -419,13 +429,8 @@ class LineMap:
             return
         if lookups := self.runner.folder.lookups:
             lookups.check(arguments)
-        if self.called.seeding and self.counts.lines > 1:
-            self._warn(
-                f"{self.called.seeding} seeds a generator anew for every line, so all lines draw the same "
-                "numbers from it: remove the seed and pass --seed, or seed it from the function's arguments"
-            )
         unit = self.runner.unit_id(archive).hex()
-        earlier = self.results.lookup(line, unit, self._former(line, call, unit))
+        earlier = self.results.lookup(line, unit, self._former(line, arguments, unit))
         # A run may be killed after an edit, and before any record names its seed.
         key = f"{line} {unit if self._seed in (None, FORMER_SEED) else self.runner.unit_id(call).hex()}"
         if earlier is not None and self._lacks_files(line, key):
@@ -443,7 +448,7 @@ class LineMap:
         assert isinstance(self.results, FileResults)
         return self.runner.folder.lacks(self.results.files_of(line), key)
 
-    def _former(self, line: int, call: bytes, unit: str) -> str | None:
+    def _former(self, line: int, arguments: Arguments, unit: str) -> str | None:
         """Return the id of a line's record if an earlier release wrote it for this call."""
         found = self.results.unit_of(line) if isinstance(self.results, FileResults) else None
         if found is None or found == unit:
@@ -451,10 +456,20 @@ class LineMap:
         from noria.client.resume.old_keys import former_unit_ids
 
         runner = self.runner
-        source = line_archive(self.called, call, self._streams, line, as_source=True)
-        is_seeded = self._streams.is_seeded and bool(self.called.keys)
-        keyed, unkeyed = former_unit_ids(runner.unit_id, call, source, runner.fuel, is_seeded=is_seeded)
-        if found == keyed:
+        called = self.called.former or self.called
+        call = called.call(*arguments)
+        program = runner.folder.program(pinned(called.runtime).program_id) if self.called.former else None
+        identify = partial(runner.unit_id, program=program)
+        source = line_archive(called, call, self._streams, line, as_source=True)
+        is_seeded = self._streams.is_seeded and bool(called.keys)
+        keyed, unkeyed = former_unit_ids(identify, call, source, runner.fuel, is_seeded=is_seeded)
+        unsent = identify(line_archive(called, call, self._streams, line)).hex()
+        if self.called.former and found in (unsent, keyed, *unkeyed):
+            self._warn(
+                "earlier lines of this file ran without the packages that the script imports inside `try`: "
+                "delete the file if their fallback gives other results"
+            )
+        if found in (unsent, keyed):
             return found
         if found not in unkeyed:
             return None
@@ -518,7 +533,7 @@ class LineMap:
                 self._reporter.note(f"line {line} was not run: {one_line(str(error.args[-1]))}")
                 self._halt.on_failure(f"line {line}", self.in_flight)
                 continue
-            report = self.record_of(answer, future)
+            report = self.record_of(answer, future, line)
             if line not in self._recorded:
                 self.results.add({"line": line, **report})
             elif "error" in report:
@@ -530,10 +545,12 @@ class LineMap:
                 self._halt.on_failure(f"line {line}", self.in_flight)
             self.counts.fuel += report["fuel"]
 
-    def record_of(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
+    def record_of(
+        self, answer: CallResult, future: Future[CallResult], line: int | None = None
+    ) -> dict[str, Any]:
         """Save a call's files and return its record. The files come first, so that a kill loses none."""
         files = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future).unit_files
-        report = self.runner.report(reviewed(answer, files, self.runner.folder), future)
+        report = self.runner.report(reviewed(answer, files, self.runner.folder, line), future)
         if self._seed is not None:
             report = {"seed": self._seed, **report}
         try:

@@ -3,6 +3,7 @@
 The file holds one line of JSON per input, appended as calls finish. A complete file is sorted into input
 order. ``line`` counts from 1. ``unit`` identifies the program, source, arguments, files and fuel limit; a
 later run uses it to check that it can reuse the result. ``seed`` is the seed that the first run has drawn.
+``observed`` has what the call has missed or drawn, by which a later run judges whether it would now fail.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import fcntl
 import json
 import os
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Set
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -45,6 +47,7 @@ class Entry:
     miners: tuple[str, ...]
     is_earlier: bool
     has_files: bool
+    has_observed: bool
 
 
 class StreamResults:
@@ -178,6 +181,13 @@ class FileResults:
             str(name) for name in json.loads(os.pread(self._descriptor, entry.size, entry.start))["files"]
         ]
 
+    def observations(self) -> Iterator[tuple[int, dict[str, list[str]]]]:
+        """Yield the line and the lists of each record that has ``observed``."""
+        for line, entry in sorted(each for each in self._entries.items() if each[1].has_observed):
+            found = json.loads(os.pread(self._descriptor, entry.size, entry.start))["observed"]
+            lists = {key: list(map(str, texts)) for key, texts in found.items() if isinstance(texts, list)}
+            yield line, defaultdict(list, lists)
+
     def discard(self, miners: Set[str] = frozenset(), units: Set[str] = frozenset()) -> dict[int, Entry]:
         """Remove the records that name one of these miners or units, and return them by line."""
         found = {
@@ -262,8 +272,9 @@ class FileResults:
             self.seed = record["seed"]
         unit = record.get("unit", "")
         has_files = isinstance(record.get("files"), list)
+        has_observed = isinstance(record.get("observed"), dict)
         self._entries[record["line"]] = Entry(
-            unit, "error" in record, start, size, miners, is_earlier, has_files
+            unit, "error" in record, start, size, miners, is_earlier, has_files, has_observed
         )
 
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from noria.batch.folder import UnitFolder
-from noria.batch.lookups import with_file_flags
+from noria.batch.observing import for_script
+from noria.batch.results import FileResults
 from noria.batch.units import ADVICE, STATUS_NAMES, UnitLimits
-from noria.client.files.errors import FileNotSent
+from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
@@ -24,8 +25,10 @@ from noria.functions.results.decode import (
     decode_result,
     file_advice,
     has_exited,
+    notices_of,
 )
-from noria.primitives.differences import NOTHING_ALLOWED, Allowed
+from noria.primitives.differences import NAMES, Allowed, is_unallowed
+from noria.primitives.errors import OperationError
 from noria.work.runtimes import ensure_installed
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, ProgramSource
@@ -42,6 +45,8 @@ NO_FILE: Final = (
     "a script sees only the files that --files names, by their paths from the current folder; to write a "
     "file, create its folder first or name it with --writes"
 )
+HAVE_ADVICE: Final = (FileNotFoundError.__name__, ModuleNotFoundError.__name__)
+"""These errors name a miss themselves, but an empty listing or a default may end in any other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +60,15 @@ class CallFailure:
 
 @dataclass(frozen=True, slots=True)
 class CallResult:
-    """The outcome of one call: a result, which may be None, or a failure."""
+    """The outcome of one call: a result, which may be None, or a failure.
+
+    `observed` has the untrusted ``notices`` of its observers, and the files that it has ``sought``.
+    """
 
     result: Any
     failure: CallFailure | None
     log: str
+    observed: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 def script_unit(path: Path, function: str, folder: UnitFolder, limits: UnitLimits) -> CallFuture[CallResult]:
@@ -100,32 +109,35 @@ def unit_of(
 ) -> CallFuture[CallResult]:
     """Create the unit for one call. A failed call resolves to a `CallResult` instead of raising."""
     files = folder.unit(archive, is_line=is_line)
-    decode = partial(decode_outcome, versions=versions, allowed=folder.allowed)
+    decode = partial(decode_outcome, versions=versions)
     return CallFuture(runtime, archive, fuel, decode, 0, files)
 
 
-def decode_outcome(
-    outcome: Outcome, versions: Collection[VersionPair] = (), allowed: Allowed = NOTHING_ALLOWED
-) -> CallResult:
-    """Decode a unit's outcome into a result or a failure, whose traceback names the `versions`."""
+def decode_outcome(outcome: Outcome, versions: Collection[VersionPair] = ()) -> CallResult:
+    """Decode a unit's outcome into a result or a failure, whose traceback names the `versions`.
+
+    Only `reviewed` judges the call's notices.
+    """
     log = outcome.log.decode(errors="replace")
     if outcome.status != Status.OK:
         name = outcome.status.name.title().replace("_", "")
         return CallResult(
             None, CallFailure(name, f"{STATUS_NAMES[outcome.status]}: {ADVICE[outcome.status]}"), log
         )
+    observed = {"notices": notices_of(outcome.output)}
     try:
-        return CallResult(json.loads(decode_result(outcome.output, allowed=allowed)), None, log)
+        text = decode_result(outcome.output, allowed=Allowed(NAMES))
+        return CallResult(json.loads(text), None, log, observed)
     except RemoteError as error:
         if has_exited(outcome.output):
-            return CallResult(None, None, log)
+            return CallResult(None, None, log, observed)
         kind = error.kind.removeprefix("builtins:").replace(":", ".")
         message = error.message
         notes = version_notes(versions, error, NATIVE_SCRIPTS)
         cause = error.__cause__
     except Exception as error:
         kind = type(error).__qualname__
-        message = str(error)
+        message = for_script(str(error)) if is_unallowed(error) else str(error)
         cause = error.__cause__
         advice = NO_PACKAGES if type(error) is ModuleNotFoundError else _advice(error)
         notes = [advice, *version_notes(versions, error, NATIVE_SCRIPTS)]
@@ -133,22 +145,43 @@ def decode_outcome(
             kind = f"{type(error).__module__}.{kind}"
     ending = "".join(f"{note}\n" for note in notes if note)
     traceback = cause.text + ending if isinstance(cause, RemoteTraceback) else None
-    return CallResult(None, CallFailure(kind, message, traceback), log)
+    return CallResult(None, CallFailure(kind, message, traceback), log, observed)
 
 
-def reviewed(answer: CallResult, files: UnitFiles, folder: UnitFolder) -> CallResult:
-    """Return a call's outcome, or a failure if it has missed a file. Its own files are then dropped."""
+def reviewed(answer: CallResult, files: UnitFiles, folder: UnitFolder, line: int | None = None) -> CallResult:
+    """Return a call's outcome, or a failure if it has met a difference. Its own files are then dropped."""
+    assert folder.observer is not None
+    notices = folder.observer.sifted(answer.observed.get("notices", ()))
     try:
-        if folder.lookups is not None:
-            folder.lookups.review(files)
-    except FileNotSent as error:
+        folder.judge(notices, files.returned, files.report, line)
+    except Warning as error:
+        if not is_unallowed(error):
+            raise
         files.returned = {}
-        # An error about a file has its own advice, but an empty listing may end in any other.
-        if answer.failure is None or answer.failure.type != FileNotFoundError.__name__:
+        if answer.failure is None or answer.failure.type not in HAVE_ADVICE:
             traceback = answer.failure.traceback if answer.failure else None
-            failure = CallFailure(FileNotSent.__name__, with_file_flags(str(error)), traceback)
+            failure = CallFailure(type(error).__name__, for_script(str(error)), traceback)
             return CallResult(None, failure, answer.log)
-    return answer
+    sought = files.report.inputs(list(files.returned))
+    return replace(answer, observed={"notices": notices, "sought": sought, "rooted": files.report.rooted})
+
+
+def review_stored(results: FileResults, folder: UnitFolder) -> None:
+    """Raise `OperationError` if an earlier run's line would now fail.
+
+    Running it again would only replace a result that the user may still allow with the same failure.
+    """
+    for line, observed in results.observations():
+        report = FileReport(observed["sought"], rooted=observed["rooted"], is_observed=True)
+        try:
+            folder.judge(observed["notices"], results.files_of(line), report, line)
+        except Warning as error:
+            if not is_unallowed(error):
+                raise
+            raise OperationError(
+                f"{results.path.name} has a result for line {line} that would now fail, so choose another "
+                f"--output after you have corrected this: {for_script(str(error))}"
+            ) from None
 
 
 def _advice(error: Exception) -> str:
@@ -169,4 +202,8 @@ def result_record(answer: CallResult, fuel: int, unit: str, files: Iterable[str]
     report |= {"fuel": fuel, "unit": unit}
     if names := sorted(files):
         report["files"] = names
+    if answer.failure is None and (
+        observed := {key: texts for key, texts in answer.observed.items() if texts}
+    ):
+        report["observed"] = observed
     return report | ({"log": answer.log} if answer.log else {})

@@ -81,7 +81,7 @@ class ExecutorRunner(MapRunner):
             sent = called.compiled(called.keyed(archive, self.streams.next_key(b"line")))
         sent = self.folder.observed(sent)
         shared, _ = split(sent)
-        decode = partial(decode_outcome, versions=called.versions, allowed=self.folder.allowed)
+        decode = partial(decode_outcome, versions=called.versions)
         future = self._executor.submit_archive(called.name, sent, decode, shared, label=label)
         self._unit_ids[future] = self._input_units[blob_id(sent)] = self.unit_id(archive)
         return future

@@ -73,9 +73,9 @@ def map_on_miners(
         try:
             return Executor(budget=job.budget, runtime=called.runtime, progress=False, linger=0, **options)
         except ProgramUnknown as error:
-            if not source.libraries:
+            if not called.libraries:
                 raise
-            raise ProgramUnknown(f"{script.name} imports {', '.join(source.libraries)}, so {error}") from None
+            raise ProgramUnknown(f"{script.name} imports {', '.join(called.libraries)}, so {error}") from None
 
     @contextmanager
     def opened() -> Iterator[MapRunner]:

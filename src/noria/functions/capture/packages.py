@@ -20,6 +20,7 @@ from packaging.requirements import Requirement
 
 from noria.functions.capture.archive import MAX_FUNCTION_BYTES
 from noria.functions.capture.origins import (
+    SOURCE_BYTES_MAX,
     CannotTravel,
     GuestModules,
     ImportNotSent,
@@ -117,6 +118,12 @@ def suits_plain_python(names: Iterable[str]) -> bool:
     named = set(names)
     found = _DistributionIndex().with_requirements(named, GuestModules())
     return named <= found.keys() and not any(map(_is_compiled, found.values()))
+
+
+def is_light(name: str) -> bool:
+    """Return whether sending a package costs less than the scientific runtime, which has it compiled."""
+    size_bytes = sum(path.stat().st_size for path in _files_of(name).values())
+    return size_bytes <= SOURCE_BYTES_MAX and suits_plain_python([name])
 
 
 @lru_cache(maxsize=1)

@@ -13,7 +13,8 @@ import pickle
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -21,9 +22,10 @@ from typing import Final
 from noria.functions.capture import archive
 from noria.functions.capture.analysis import edits
 from noria.functions.capture.analysis.warnings import SEEDERS, Risk, has_hash, risks_of
-from noria.functions.capture.origins import SCIENCE_RUNTIME, science_packages
+from noria.functions.capture.origins import SCIENCE_RUNTIME, CannotTravel, science_packages
 from noria.functions.capture.recipes import StepRef, encode_with_refs
 from noria.functions.capture.versions import VersionPair, compare_sources
+from noria.functions.captured import SCIENCE, STANDARD
 from noria.functions.preludes import extension
 from noria.functions.preludes.bytecode import assigning, executing, module_steps, storing, stub
 from noria.functions.preludes.clock import may_read_clock
@@ -32,7 +34,7 @@ from noria.functions.preludes.results_text import results_text
 from noria.functions.preludes.streams import KeyWriter, may_draw
 from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
-from noria.work.carried import extend_guest, script_guest, script_results_guest
+from noria.work.carried import extend_guest, package_guest, script_guest, script_results_guest
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest import container
 
@@ -71,26 +73,69 @@ class Script:
         (File name, text) of the script and its sibling modules, by full module name.
     names
         The top-level names that static analysis finds.
-    runtime
-        The name of the runtime that has the packages that the sources import.
-    seeding
-        The file and line of a statement that seeds a generator whenever the script runs; empty if none does.
+    imports, optional
+        The absolute names of the modules that the sources import, and those that they import only in ``try``.
+    may_seed
+        Whether the script may seed a generator whenever it runs.
     libraries
-        The packages of the scientific runtime that the sources import.
+        The packages of the scientific runtime that it gets.
+    bundle, bundled
+        The installed packages that travel with it, and their names.
     """
 
     file: str
     module: str
     sources: Mapping[str, tuple[str, str]]
     names: frozenset[str]
-    runtime: str = "python"
-    seeding: str = ""
-    libraries: tuple[str, ...] = ()
+    imports: frozenset[str]
+    optional: frozenset[str]
+    may_seed: bool
+    libraries: tuple[str, ...]
+    bundle: bytes = b""
+    bundled: frozenset[str] = frozenset()
+
+    @property
+    def runtime(self) -> str:
+        """The name of the runtime that has its `libraries`."""
+        return SCIENCE_RUNTIME if self.libraries else STANDARD.runtime
 
     @property
     def may_read_clock(self) -> bool:
         """Whether its units need the real time."""
-        return any(may_read_clock(text.encode(errors="replace")) for _, text in self.sources.values())
+        texts = (text.encode(errors="replace") for _, text in self.sources.values())
+        return bool(self.bundle) or any(map(may_read_clock, texts))
+
+    def lacking_imports(self) -> frozenset[str]:
+        """Return the imported modules that this machine has, but the script's units do not."""
+        given = {*self.sources, *self.bundled, *(science_packages() if self.libraries else ())}
+
+        def is_lacking(name: str) -> bool:
+            package = name.partition(".")[0]
+            if package in given or (package in sys.stdlib_module_names and not STANDARD.lacks(name)):
+                return False
+            with suppress(ValueError):
+                return importlib.util.find_spec(package) is not None
+            return False
+
+        return frozenset(filter(is_lacking, self.imports))
+
+    def with_optional_packages(self) -> Script:
+        """Return a script whose imports inside ``try`` succeed as they do here, as far as possible."""
+        lacking = {name.partition(".")[0] for name in self.lacking_imports() & self.optional}
+        if not (lacking := lacking - sys.stdlib_module_names):
+            return self
+        from noria.functions.capture.packages import bundle, is_light, needs_native_tier
+
+        heavy = (name for name in lacking if name in science_packages() and not is_light(name))
+        libraries = tuple(sorted({*self.libraries, *heavy}))
+        guest = SCIENCE if libraries else STANDARD
+        pure = sorted(name for name in lacking - guest.packages if not needs_native_tier(name))
+        with suppress(CannotTravel):
+            # The user's own package may hold private files, and nobody has named it.
+            if pure and not (packed := bundle(pure, guest)).own:
+                libraries = libraries or (tuple(pure) if packed.guest.is_science else ())
+                return replace(self, libraries=libraries, bundle=packed.data, bundled=packed.guest.packages)
+        return replace(self, libraries=libraries)
 
     def function(self, name: str, home: str = "", *, allows_nan: bool = False) -> ScriptFunction:
         """Select the top-level function that units call. `home` precedes each module's ``__file__``.
@@ -115,8 +160,8 @@ class Script:
         part = self._part(sources, name, allows_nan, is_compiled=False)
         compiled = self._part(sources, name, allows_nan, is_compiled=True)
         draws = any(may_draw(text.encode(errors="replace")) for _, text in self.sources.values())
-        keys = KeyWriter(part) if draws else None
-        return ScriptFunction(name, part, self.runtime, keys, self.seeding, compiled, self._versions())
+        keys = KeyWriter(part) if draws or self.bundle else None
+        return ScriptFunction(name, part, self.runtime, keys, compiled, self._versions(), self.libraries)
 
     def _versions(self) -> frozenset[VersionPair]:
         if self.runtime != SCIENCE_RUNTIME:
@@ -140,9 +185,11 @@ class Script:
             if is_compiled:
                 steps += module_steps(len(steps), extension.HOME, extension.extending(may_grow=True))
             else:
-                steps += _call_steps(len(steps), extend_guest.extend, "<noria errors>", results_text())
+                steps += helper_steps(len(steps), extend_guest.extend, "<noria errors>", results_text())
         for install, argument in edits.checks_of("".join(text for _, text in sources.values())):
-            steps += _call_steps(len(steps), install, "<noria checks>", argument)
+            steps += helper_steps(len(steps), install, "<noria checks>", argument)
+        if self.bundle:
+            steps += helper_steps(len(steps), package_guest.mount, "<noria packages>", self.bundle)
         if is_science:
             steps += patch_steps(len(steps))
         return archive.pack_function(steps, encode_with_refs(StepRef(3)))
@@ -158,11 +205,13 @@ class ScriptFunction:
     runtime: str
     keys: KeyWriter | None = field(default=None, compare=False)
     """Adds the key of a random stream to a call; None if the script draws no random numbers."""
-    seeding: str = ""
     compiled_part: bytes = b""
     """The function part with the helpers as bytecode."""
     versions: frozenset[VersionPair] = frozenset()
     """The script's libraries that have another version in the sandbox."""
+    libraries: tuple[str, ...] = ()
+    former: ScriptFunction | None = None
+    """What releases up to 0.8.0 sent, if that differs: they lacked the packages imported inside ``try``."""
 
     def call(self, positional: Sequence[object], named: Mapping[str, object]) -> bytes:
         """Return the unit input for one call. `decode_result` decodes the unit's output to JSON text.
@@ -212,8 +261,7 @@ def read_script(path: Path) -> Script:
     sources = {module: (path.name, text)}
     left = SOURCE_BYTES_MAX - len(text)
     waiting = _imports(tree, "")
-    required = set(_required(tree))
-    seedings = [f"{path.name}, line {line}" for line in _seedings(tree)]
+    trees = [tree]
     while waiting:
         name = waiting.pop()
         file = _find_sibling(path.parent, name)
@@ -230,20 +278,25 @@ def read_script(path: Path) -> Script:
         else:
             text, tree = _parse(file, shown, left)
             left -= len(text)
-            required.update(_required(tree))
-            seedings += [f"{shown}, line {line}" for line in _seedings(tree)]
+            trees.append(tree)
             sources[name] = shown, text
             waiting += _imports(tree, name if file.name == "__init__.py" else name.rpartition(".")[0])
         if "." in name:
             waiting.append(name.rpartition(".")[0])
+    found = {each for tree in trees for each in _reached_imports(tree)}
+    imports = frozenset(name for name, _ in found)
+    required = {name.partition(".")[0] for name, is_guarded in found if not is_guarded}
+    optional = frozenset(name for name in imports if name.partition(".")[0] not in required)
+    has_seeder = any(word in text for _, text in sources.values() for word in SEEDERS)
+    may_seed = has_seeder and any(map(_calls_when_imported, trees))
     libraries = tuple(sorted((required - sources.keys()).intersection(science_packages())))
-    runtime = SCIENCE_RUNTIME if libraries else "python"
-    seeding = min(seedings, default="")
-    return Script(path.name, module, dict(sorted(sources.items())), names, runtime, seeding, libraries)
+    return Script(
+        path.name, module, dict(sorted(sources.items())), names, imports, optional, may_seed, libraries
+    )
 
 
-def _seedings(tree: ast.Module) -> Iterator[int]:
-    """Yield the lines that give a generator a seed outside any function."""
+def _calls_when_imported(tree: ast.Module) -> bool:
+    """Return whether a module has a call outside its functions and its main block."""
     waiting: list[ast.AST] = [tree]
     while waiting:
         match node := waiting.pop():
@@ -251,33 +304,31 @@ def _seedings(tree: ast.Module) -> Iterator[int]:
                 waiting.append(node.args)
             case ast.If(ast.Compare(ast.Name("__name__"), [ast.Eq()]), _, otherwise):
                 waiting += otherwise
-            case ast.Call(ast.Name(name) | ast.Attribute(_, name), given, named) if name in SEEDERS:
-                seeds = [*given, *(each.value for each in named)]
-                if any(isinstance(seed, ast.Call) for seed in seeds):
-                    waiting += seeds
-                elif any(not isinstance(seed, ast.Constant) or seed.value is not None for seed in seeds):
-                    yield node.lineno
+            case ast.Call():
+                return True
             case _:
                 waiting += ast.iter_child_nodes(node)
+    return False
 
 
-def _required(tree: ast.Module) -> Iterator[str]:
-    """Yield the top-level packages that a unit cannot do without."""
-    waiting: list[ast.AST] = [tree]
+def _reached_imports(tree: ast.Module) -> Iterator[tuple[str, bool]]:
+    """Yield each absolute import that a unit may run, and whether it stands inside ``try``."""
+    waiting: list[tuple[ast.AST, bool]] = [(tree, False)]
     while waiting:
-        match node := waiting.pop():
+        node, is_guarded = waiting.pop()
+        match node:
             case ast.Import(names=names):
-                yield from (alias.name.partition(".")[0] for alias in names)
+                yield from ((alias.name, is_guarded) for alias in names)
             case ast.ImportFrom(module=str(module), level=0):
-                yield module.partition(".")[0]
+                yield module, is_guarded
             case ast.Try(handlers=[_, *_] as handlers):
-                waiting += handlers
+                waiting += ((one, is_guarded or one not in handlers) for one in ast.iter_child_nodes(node))
             case ast.If(
                 ast.Name("TYPE_CHECKING") | ast.Compare(ast.Name("__name__"), [ast.Eq()]), _, otherwise
             ):
-                waiting += otherwise
+                waiting += ((one, is_guarded) for one in otherwise)
             case _:
-                waiting += ast.iter_child_nodes(node)
+                waiting += ((one, is_guarded) for one in ast.iter_child_nodes(node))
 
 
 def _parse(file: Path, shown: str, limit: int) -> tuple[str, ast.Module]:
@@ -355,7 +406,7 @@ def _bound(body: Sequence[ast.stmt]) -> Iterator[str]:
                         yield from _bound(inside)
 
 
-def _call_steps(
+def helper_steps(
     first: int, function: Callable[..., None], file: str, *arguments: object
 ) -> tuple[container.Step, ...]:
     """Return the steps that call a helper in the sandbox, numbered from `first`."""

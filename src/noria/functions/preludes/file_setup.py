@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from noria.functions.capture import archive
 from noria.functions.preludes.bytecode import installing, module_steps, packed
-from noria.functions.preludes.gaps import installation, lookup_installation
+from noria.functions.preludes.gaps import lookup_installation
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest import container
 from noria.work.science_guest import layout
@@ -50,17 +50,6 @@ def with_file_setup(data: bytes, setup: FileSetup = PLAIN) -> bytes:
     except (archive.MalformedArchive, ArchiveTooLarge):
         return data
     return data[:start] + last
-
-
-def with_observers(data: bytes, subjects: str) -> bytes:
-    """Return a script's archive that observes these subjects of `gaps`, if it has room."""
-    function, arguments = container.split(data)
-    steps, call = container.parse_part(arguments, container.ARGUMENTS_TAG, _step_count(function))
-    steps += installation(_step_count(function) + len(steps), subjects)
-    try:
-        return archive.join(function, archive.pack_arguments(steps, call))
-    except ArchiveTooLarge:
-        return data
 
 
 @lru_cache(maxsize=4)

@@ -92,6 +92,11 @@ def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
             texts.append(step[2])
         elif step[0] in SOURCE_FIELDS and step[1] not in helpers:
             texts.append(step[SOURCE_FIELDS[step[0]]])
+    return subjects_in(texts)
+
+
+def subjects_in(texts: list[str]) -> set[str]:
+    """Return what must be observed in the code of these sources."""
     subjects = {subject for subject, sign in SIGNS.items() if any(map(sign.search, texts))}
     return subjects if may_look_for_files(texts) else subjects - {"files"}
 

@@ -19,7 +19,7 @@ from noria.functions.capture.large.refusals import name_native_tier
 from noria.functions.results.decoder import Budget
 from noria.functions.results.gaps import advice_on_gap
 from noria.functions.results.misses import NOTHING_UNSENT, UnsentState
-from noria.functions.results.notices import MISSED
+from noria.functions.results.notices import MISSED, all_notices
 from noria.functions.results.parts import ClassOf, decode_any, local_errno, new_instance, set_attributes
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.errors import Error
@@ -31,6 +31,7 @@ from noria.work.guest.encoder import MAX_BYTES, SCALARS
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.reports import split_report
 from noria.work.science_guest.libraries import LIBRARIES
+from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
 
 NONE: Final[Mapping[str, type]] = {}
 OS_ERROR_MODULES: Final = frozenset({"gzip", "shutil", "urllib.error"})
@@ -152,6 +153,18 @@ def decode_result(
     if advice := file_advice(exception):
         exception.add_note(advice)
     raise exception from RemoteTraceback(unsent.with_cell_names(raised.traceback))
+
+
+def notices_of(output: bytes) -> list[str]:
+    """Return the notices in the output of a unit with status 0. `decode_result` reports a malformed one."""
+    output = split_report(output)[1]
+    try:
+        if not has_raised(output):
+            return all_notices(output[9:])[0]
+        notes = [note for note in parse_raised(output[9:]).notes if note.startswith(MISSED)]
+    except MalformedValue:
+        return []
+    return [printable(note[:LENGTH_MAX]) for note in notes[:COUNT_MAX]]
 
 
 def has_raised(output: bytes) -> bool:

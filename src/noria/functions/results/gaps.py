@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Container
 from contextlib import suppress
 from importlib.machinery import PathFinder
 from typing import Final
@@ -49,12 +50,13 @@ def check_import(module: str, allowed: Allowed) -> None:
     )
 
 
-def fails_call(notice: str) -> bool:
+def fails_call(notice: str, own: Container[str] = ()) -> bool:
     """Return whether a gap has changed the course of the user's own code. A library has its fallbacks."""
     match notice.removeprefix(GAP).split(" | "):
         case ["name" | "error" | "module" | "clock" | "time", _, _, *rest]:
             module = rest[0] if len(rest) > 1 else "__main__"
-            return module in sys.modules and origin_of(module, GuestModules()) is Origin.PROJECT
+            is_project = module in sys.modules and origin_of(module, GuestModules()) is Origin.PROJECT
+            return is_project or module in own
     return False
 
 

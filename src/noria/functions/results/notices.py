@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 from noria.functions.results.doubts import CastsDoubt
@@ -29,26 +29,33 @@ def without_notices(data: bytes, allowed: Allowed, on_miss: Callable[[str], None
 
     The watchers of `state_guest`, `globals_guest` and `generator_guest` write the notices for `on_miss`.
     """
-    notices: list[str] = []
-    for _ in range(LISTS_MAX):
-        found, data = split_notices(data)
-        notices += found
-    for notice in filter(None, notices):
-        if notice.startswith(GAP):
-            _judge_gap(notice, allowed)
-        elif notice.startswith(UNSPECIFIED):
-            warn(notice, SandboxWarning)
-        elif not notice.startswith(MISSED):
-            allowed.check(SandboxWarning, notice)
+    notices, data = all_notices(data)
+    for notice in notices:
+        if not notice.startswith(MISSED):
+            judge_notice(notice, allowed)
         elif on_miss is not None:
             on_miss(notice)
     return data
 
 
-def _judge_gap(notice: str, allowed: Allowed) -> None:
-    if found := OPTIONAL.search(notice):
+def all_notices(data: bytes) -> tuple[list[str], bytes]:
+    """Act like `split_notices` for the lists of all watchers."""
+    notices: list[str] = []
+    for _ in range(LISTS_MAX):
+        found, data = split_notices(data)
+        notices += filter(None, found)
+    return notices, data
+
+
+def judge_notice(notice: str, allowed: Allowed, own: Container[str] = ()) -> None:
+    """Fail a call for a notice, or warn of it. `own` has the user's modules that this process has not run."""
+    if notice.startswith(UNSPECIFIED):
+        warn(notice, SandboxWarning)
+    elif not notice.startswith(GAP):
+        allowed.check(SandboxWarning, notice)
+    elif found := OPTIONAL.search(notice):
         check_import(found[1], allowed)
-    elif (text := warning_of_gap(notice)) and (fails_call(notice) or SandboxWarning.__name__ in allowed):
+    elif (text := warning_of_gap(notice)) and (fails_call(notice, own) or SandboxWarning.__name__ in allowed):
         allowed.check(SandboxWarning, text)
     elif text:
         warn(text, SandboxWarning)
