@@ -2,9 +2,13 @@
 
 import dataclasses
 import datetime
+import io
+import operator
 import os
 import sqlite3
+import stat
 import time
+import zipfile
 from contextlib import closing
 from pathlib import Path
 from time import time as imported_time
@@ -82,11 +86,54 @@ def test_a_clock_may_be_the_function_or_come_with_an_argument(executor):
     assert_present(lambda: executor.submit(lambda given: given(0), seconds).result())
 
 
+def archived():
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr("a", "b")
+    return file.getvalue()
+
+
+def compressed():
+    import gzip
+
+    return gzip.GzipFile(fileobj=(file := io.BytesIO()), mode="wb").close() or file.getvalue()
+
+
+def test_a_library_that_reads_the_clock_itself_gets_the_present(executor):
+    def zipped():
+        entry = zipfile.ZipFile(io.BytesIO(executor.submit(archived).result())).getinfo("a")
+        # This format rounds down to even seconds.
+        return [datetime.datetime(*entry.date_time).timestamp() + 1]
+
+    assert_present(zipped)
+    assert_present(
+        lambda: [int.from_bytes(executor.submit(operator.call, compressed).result()[4:8], "little")]
+    )
+
+
+@pytest.mark.long
+def test_a_table_among_the_arguments_gets_the_present(science):
+    with LocalExecutor(1, runtime=science) as made:
+        found = made.submit(lambda hours: hours.astype("M8[s]"), pd.Series(["12:30"])).result()
+    assert abs(found[0] - pd.Timestamp.now()) < pd.Timedelta(days=1)
+
+
 @pytest.mark.long
 def test_numpy_and_pandas_read_the_present(science, move_to):
     move_to("XYZ-13")
     with LocalExecutor(1, runtime=science) as made:
         assert_present(lambda: list(made.map(scientific_seconds, [0] * 3, chunksize=3))[2])
+
+
+@pytest.mark.long
+def test_the_clock_leaves_positions_their_64_bits(science):
+    def ranks():
+        order = np.arange(70_000.0).argsort()
+        return order[:2], (order * order)[-1], time.time()
+
+    with LocalExecutor(1, runtime=science) as made:
+        order, square, _ = made.submit(ranks).result()
+    assert (order.dtype, square) == (np.int64, 69_999**2)
 
 
 def test_a_scientific_chunk_may_build_its_function_again(science):
@@ -112,6 +159,7 @@ def test_a_zone_has_its_history_and_the_option_env_replaces_it(executor, move_to
 def written_file_times(path):
     path.write_text("new")
     found = [path.stat().st_mtime, next(os.scandir()).stat().st_mtime_ns / 1e9]
+    found.append(path.stat()[stat.ST_MTIME])
     os.utime(path, (SUMMER, SUMMER))
     assert path.stat().st_mtime == SUMMER
     return found
@@ -123,6 +171,13 @@ def test_a_file_that_a_call_has_written_is_new(tmp_path, monkeypatch):
         assert_present(lambda: made.submit(lambda: written_file_times(Path("new"))).result())
 
 
+TIME_READERS = (
+    lambda path: path.stat().st_mtime_ns,
+    lambda path: path.stat()[stat.ST_MTIME],
+    lambda path: path.stat()[-3:],
+)
+
+
 def test_only_a_call_that_uses_the_time_of_a_sent_file_fails(tmp_path, monkeypatch):
     def newest(*paths):
         return max(paths, key=os.path.getmtime, default=None)
@@ -130,9 +185,10 @@ def test_only_a_call_that_uses_the_time_of_a_sent_file_fails(tmp_path, monkeypat
     monkeypatch.chdir(tmp_path)
     Path("old").touch()
     with LocalExecutor(1, runtime=python_runtime(), files=["old"]) as made:
-        for function in newest, lambda path: path.stat().st_mtime_ns:
+        for function in newest, *TIME_READERS:
             assert "time of a sent file" in str(made.submit(function, Path("old")).exception())
         assert made.submit(newest).result() is None
+        assert made.submit(lambda path, at: path.stat()[at or stat.ST_MTIME], Path("old"), 6).result() == 0
     with LocalExecutor(1, runtime=python_runtime(), allow=["SandboxWarning"]) as made:
         assert made.submit(newest, Path("old")).result() == Path("old")
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 
 from noria.batch.observing import for_script
 from noria.batch.reporting import BatchReporter
-from noria.client.files.diagnostics.lookups import CALLS_MAX, OBSERVED_TIMES, Lookups, surprises
+from noria.client.files.diagnostics.lookups import CALLS_MAX, Lookups, surprises
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.report import FileReport
 from noria.client.survey import survey
@@ -31,14 +31,13 @@ class ScriptLookups:
     ) -> None:
         self._reporter = reporter
         self._name = name
-        self._source = source
         self._review = lookups.review_of(name, name, source, UNCHANGED)
         self._calls = 0
         self._warned = Once()
         texts = [text for _, text in script.sources.values()]
         body = [each for text in texts for each in parse_quietly(text).body if not _is_main_block(each)]
         nodes = [node for statement in body for node in ast.walk(statement)]
-        self._names = {getattr(node, "attr", getattr(node, "id", "")) for node in nodes} - OBSERVED_TIMES
+        self._names = {getattr(node, "attr", getattr(node, "id", "")) for node in nodes}
         self._check(
             [node.value for node in nodes if isinstance(node, ast.Constant) and type(node.value) is str]
         )
@@ -55,7 +54,7 @@ class ScriptLookups:
             self._warn(category, for_script(text))
 
     def _check(self, texts: list[str]) -> None:
-        for category, text in surprises(self._names, texts, self._source).items():
+        for category, text in surprises(self._names, texts).items():
             self._warn(category, f"{self._name} {text}")
 
     def _warn(self, category: type[Warning], text: str) -> None:

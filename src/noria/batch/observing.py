@@ -23,7 +23,6 @@ from noria.functions.results.misses import DREW
 from noria.functions.results.notices import MISSED, SandboxWarning, judge_notice
 from noria.primitives.differences import Allowed
 from noria.work.carried import import_guest, state_guest
-from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.container import FUNCTION_TAG, Step, parse_part, split
 
 HOME: Final = "noria_script_watch"
@@ -53,7 +52,8 @@ class ScriptObserver:
         self._script = script
         self._allowed = allowed
         texts = [text for _, text in script.sources.values()]
-        self._subjects = gaps.subjects_in(texts) | ({"errors", "files"} if script.bundle else set())
+        self._subjects = gaps.subjects_in([(file, 1, text) for file, text in script.sources.values()])
+        self._subjects |= {"errors", "files"} if script.bundle else set()
         if script.runtime != SCIENCE_RUNTIME:
             self._subjects -= {"ties"}
         lacking = script.lacking_imports()
@@ -79,15 +79,12 @@ class ScriptObserver:
         return helpers
 
     def observed(self, data: bytes) -> bytes:
-        """Return a unit's input with the observers, if it has room."""
+        """Return a unit's input with the observers, or raise `ArchiveTooLarge`."""
         if not (self._subjects or self._helpers or self._script.may_seed):
             return data
         function, arguments = split(data)
         first = len(parse_part(function, FUNCTION_TAG)[0])
-        try:
-            return archive.join(function, archive.append_steps(arguments, first, self._steps))
-        except ArchiveTooLarge:
-            return data
+        return archive.join(function, archive.append_steps(arguments, first, self._steps))
 
     def _make_steps(self, first: int) -> tuple[Step, ...]:
         steps: tuple[Step, ...] = ()

@@ -30,7 +30,7 @@ from noria.functions.capture.pickling_hooks import guest_text
 from noria.functions.capture.state.sent_globals import global_generators, set_orders
 from noria.functions.capture.versions import NATIVE_CALLS, VersionPair, version_notes
 from noria.functions.captured import Call, CapturedFunction
-from noria.functions.preludes.clock import RunClock, may_read_clock
+from noria.functions.preludes.clock import RunClock, may_read_clock, may_use_date
 from noria.functions.preludes.gaps import watcher_of
 from noria.functions.preludes.observers import observed
 from noria.functions.preludes.patch_code import packed_modules
@@ -38,7 +38,7 @@ from noria.functions.preludes.prints import returning_prints
 from noria.functions.preludes.shortcuts import with_shortcuts
 from noria.functions.preludes.streams import KeyWriter, may_draw
 from noria.functions.results.decode import decode_result
-from noria.functions.results.positions import positions_finisher
+from noria.functions.results.positions import positions_finisher, widens_positions
 from noria.primitives.hashes import blake3
 from noria.work.carried.set_guest import orders_in
 from noria.work.errors import ArchiveTooLarge
@@ -276,7 +276,7 @@ class PreparedFunction:
         self._choice.versions.add(call.unsent.versions)
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
-        reads_clock = self._reads_clock or may_read_clock(call.pieces[-1])
+        reads_clock = self._reads_clock or may_use_date(call.libraries) or may_read_clock(call.pieces[-1])
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
         subjects = watcher.subjects(call)
         if self._returns_prints:
@@ -301,7 +301,10 @@ class PreparedFunction:
             self._bound_orders = orders_in([self._function, call.setup.initargs])
         given = self._bound_orders + orders_in(values)
         call = with_shortcuts(observed(call, subjects, self._diagnostics.filters, drawing, orders, given))
-        return self._clock.for_call(call) if reads_clock else call
+        if not (reads_clock or "times" in subjects):
+            return call
+        # The bytes of the time and the zone may spell a type of integers by chance.
+        return self._clock.for_call(replace(call, widens_positions=widens_positions(call)))
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""

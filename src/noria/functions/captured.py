@@ -74,6 +74,8 @@ SCIENCE: Final = STANDARD.with_science()
 """The runtime that also has NumPy, SciPy, pandas, scikit-learn and their companions."""
 FUTILE_WALKS_MAX: Final = 8
 """The most walks whose newly shared objects did not exist in the walk before. More would never settle."""
+GUESTS_BYTES_MAX: Final = 128 << 10
+"""The room that a call leaves in its archive for the observers, the clock and the set-up of its files."""
 NO_CODE: Final = SentCode(0, {}, ())
 NO_REPEATS: Final[Mapping[int, object]] = {}
 
@@ -124,6 +126,8 @@ class Call:
     """The globals that are sent with the arguments, and not with the function."""
     computes_names: bool = False
     """Like `CapturedFunction.computes_names`, but the code among the arguments counts too."""
+    libraries: frozenset[str] = frozenset()
+    """The top-level modules that the function and its arguments use."""
 
     @property
     def archive(self) -> bytes:
@@ -277,7 +281,7 @@ class CapturedFunction:
         return self.for_science()._science_call(arguments, options)
 
     def _plain_unit(self, part: bytes, graph: FunctionCapture) -> Call:
-        archive.check_size(len(self._head) + len(part))
+        archive.check_size(len(self._head) + len(part) + GUESTS_BYTES_MAX)
         return Call(
             (self._head, part),
             graph.classes,
@@ -288,6 +292,7 @@ class CapturedFunction:
             changeable=self._changeable_with([graph]),
             bound=self._bound_by([graph]),
             computes_names=graph.has_lookups,
+            libraries=self._graph.libraries | graph.libraries,
         )
 
     def group(self, calls: Calls, fuel: int | None = None) -> Call:
@@ -420,7 +425,7 @@ class CapturedFunction:
         # Each walk begins with the classes of the earlier ones.
         classes = walks[-1].classes
         pieces = (self._head, *(buffer.data for buffer in buffers.numbers), tail)
-        archive.check_size(sum(map(len, pieces)))
+        archive.check_size(sum(map(len, pieces)) + GUESTS_BYTES_MAX)
         shared = 1 + len(self._graph.buffers)
         return Call(
             pieces,
@@ -437,6 +442,7 @@ class CapturedFunction:
             changeable=self._changeable_with(walks),
             bound=self._bound_by(walks),
             computes_names=any(walk.has_lookups for walk in walks),
+            libraries=self._graph.libraries.union(*(walk.libraries for walk in walks)),
         )
 
     def _bound_by(self, walks: list[FunctionCapture]) -> NamedGlobals:

@@ -17,7 +17,8 @@ from PIL import Image
 from noria import ImportNotSent, LocalExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
-from noria.functions.captured import capture
+from noria.functions.captured import GUESTS_BYTES_MAX, capture
+from noria.functions.preludes.bytecode import GUESTS, packed
 from noria.work.science_patches.intent import marks
 from tests.client.runtime import python_runtime
 
@@ -220,7 +221,43 @@ def spent_at_once():
             return
 
 
-@pytest.mark.parametrize("search", [until_deadline, until_date, until_elapsed, spent_at_once, by_helper])
+def stopped_by_variable():
+    start, left = watch(), 1
+    while left:
+        if watch() - start > 0.01:
+            print("the time is up")
+            left = 0
+
+
+def counted_reports():
+    last, reports = watch(), 0
+    for _ in range(3):
+        if watch() - last > 0.01:
+            print("still running")
+            reports += 1
+    return reports
+
+
+def budget_beside_progress():
+    def elapsed():
+        return watch() - start
+
+    start = watch()
+    for _ in range(3):
+        if elapsed() > 5:
+            print("still running")
+    while elapsed() < 0.5:
+        pass
+
+
+@pytest.mark.parametrize(
+    "search",
+    [
+        *(until_deadline, until_date, until_elapsed, spent_at_once, by_helper),
+        *(stopped_by_variable, counted_reports, budget_beside_progress),
+    ],
+)
+@pytest.mark.filterwarnings("ignore::noria.SandboxWarning")
 def test_a_time_budget_fails_the_call(executor, search):
     with pytest.raises(SandboxWarning, match=r"a time budget buys far fewer steps.*allow="):
         executor.submit(search).result()
@@ -249,3 +286,61 @@ def test_a_loop_that_only_times_its_steps_keeps_its_result(executor):
 
     with pytest.warns(SandboxWarning, match="Durations are much longer"):
         assert executor.submit(timed).result() == 9
+
+
+def reporting():
+    last, total = time.time(), 0
+    for step in range(5):
+        total += step
+        if time.time() - last > 1e-6:
+            print(total)
+            last = time.time()
+    return total
+
+
+def reporting_a_rate():
+    last, total = watch(), 0
+    for step in range(5):
+        total += step
+        now = watch()
+        elapsed = now - last
+        if elapsed >= 1e-6:
+            rate = step / elapsed if elapsed > 0 else 0
+            print(f"{rate:.0f} steps a second", flush=True)
+            last = now
+    return total
+
+
+class Reporter:
+    def __init__(self):
+        self.due = watch()
+
+    def is_due(self):
+        return watch() > self.due
+
+    def __call__(self):
+        total = 0
+        for step in range(5):
+            total += step
+            if self.is_due():
+                print(total)
+        return total
+
+
+@pytest.mark.parametrize("function", [reporting, reporting_a_rate, Reporter()])
+def test_a_clock_that_only_decides_when_to_print_is_no_budget(executor, function):
+    with pytest.warns(SandboxWarning, match="Durations are much longer"):
+        assert executor.submit(function).result() == 10
+
+
+def test_a_call_near_the_size_limit_is_still_observed(executor, monkeypatch):
+    ballast = bytes(300_000)
+    size = len(capture(lambda _: quiet_alarm()).call([ballast]).archive)
+    monkeypatch.setattr("noria.functions.capture.archive.MAX_ARCHIVE_BYTES", size + 1000)
+    monkeypatch.setattr("noria.functions.preludes.observers.MAX_ARCHIVE_BYTES", size + 1000, raising=False)
+    with pytest.raises(SandboxWarning, match=r"lacks signal\.alarm"):
+        executor.submit(lambda _: quiet_alarm(), ballast).result()
+
+
+def test_all_guests_fit_the_room_that_a_call_leaves():
+    assert sum(len(packed(name)) for name in GUESTS) < GUESTS_BYTES_MAX

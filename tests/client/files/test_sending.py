@@ -3,7 +3,6 @@
 import json
 import os
 import sqlite3
-import stat
 import tracemalloc
 import warnings
 from collections import OrderedDict, namedtuple
@@ -21,7 +20,6 @@ from noria import (
     FileNotWritten,
     LocalExecutor,
     MalformedResult,
-    SandboxWarning,
 )
 from noria.client.files.errors import NeedsOwnUnit
 from noria.client.files.executor_files import ExecutorFiles
@@ -320,9 +318,6 @@ def test_looking_for_a_file_that_stays_here_fails_each_call(function, arguments,
 @pytest.mark.parametrize(
     ("function", "arguments", "warning"),
     [
-        (lambda path: path.stat()[stat.ST_MTIME], (A,), SandboxWarning),
-        (lambda path: path.stat().st_size, (A,), None),
-        (lambda name: Path(name).stat()[stat.ST_MTIME], ("its own file",), None),
         (lambda number: print(f"tmp/{number}.csv"), (1,), FileNotWritten),
         (lambda: Path("tmp").mkdir(exist_ok=True), (), FileNotWritten),
         (lambda name: name, ("./tmp/a",), FileNotWritten),
@@ -331,7 +326,7 @@ def test_looking_for_a_file_that_stays_here_fails_each_call(function, arguments,
         (lambda: Path("/tmp/a", "tmp2/a", "a/tmp/a"), (), None),
     ],
 )
-def test_the_times_of_files_and_a_folder_named_tmp_warn_once(function, arguments, warning):
+def test_a_folder_named_tmp_warns_once(function, arguments, warning):
     files = ExecutorFiles(output="results")
     with warnings.catch_warnings(record=True, action="always") as caught:
         for _ in range(2):

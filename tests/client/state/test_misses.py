@@ -80,6 +80,13 @@ def test_a_call_finds_a_sent_module_and_fails_for_one_that_stayed(head, sandbox,
         sandbox.submit(study.call, "plugin").result()
 
 
+def test_listing_the_environment_fails_although_some_variables_are_given(load, monkeypatch):
+    monkeypatch.setenv("STUDY_LEVEL", "5")
+    study = load("import os\ndef call(): return [key for key in os.environ if 'STUDY' in key]")
+    with LocalExecutor(1, env={"STUDY_NAME": "a"}) as executor:
+        assert "listed the environment" in str(executor.submit(study.call).exception())
+
+
 def test_a_variable_is_judged_as_it_was_at_submit(sandbox, load, monkeypatch):
     study = load("import os\ndef call(): return os.environ['STUDY_LEVEL']")
     with monkeypatch.context() as patch:

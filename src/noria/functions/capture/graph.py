@@ -228,6 +228,8 @@ class FunctionCapture:
     """The pieces of the script's state that have been dealt with. See `state.survey.is_new`."""
     notices: dict[str, None] = state(dict, inherit=None, truncate=True)
     """The warnings about state that is not sent."""
+    libraries: frozenset[str] = state(frozenset, inherit=None, truncate=False)
+    """The top-level modules that the walk's code and data use. Empty until the walk has finished."""
     versions: frozenset[VersionPair] = state(frozenset, inherit=None, truncate=False)
     """The used libraries that have another version in the sandbox. Empty until the walk has finished."""
     refusals: dict[str, str] = state(dict, inherit=dict, truncate=False)

@@ -28,7 +28,7 @@ from noria.functions.capture.versions import VersionPair, compare_sources
 from noria.functions.captured import SCIENCE, STANDARD
 from noria.functions.preludes import extension
 from noria.functions.preludes.bytecode import assigning, executing, module_steps, storing, stub
-from noria.functions.preludes.clock import may_read_clock
+from noria.functions.preludes.clock import may_read_clock, may_use_date
 from noria.functions.preludes.patch_code import patch_steps
 from noria.functions.preludes.results_text import results_text
 from noria.functions.preludes.streams import KeyWriter, may_draw
@@ -103,7 +103,8 @@ class Script:
     def may_read_clock(self) -> bool:
         """Whether its units need the real time."""
         texts = (text.encode(errors="replace") for _, text in self.sources.values())
-        return bool(self.bundle) or any(map(may_read_clock, texts))
+        modules = frozenset(name.partition(".")[0] for name in self.imports)
+        return bool(self.bundle) or may_use_date(modules) or any(map(may_read_clock, texts))
 
     def lacking_imports(self) -> frozenset[str]:
         """Return the imported modules that this machine has, but the script's units do not."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import marshal
 import pickle
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -19,6 +20,7 @@ from functools import cache, lru_cache
 from typing import Final
 
 from noria.functions.capture import archive
+from noria.functions.capture.origins import science_packages
 from noria.functions.captured import STANDARD, Call
 from noria.functions.preludes.bytecode import assigning, call_steps, executing, packed, pickled
 from noria.functions.zones import UTC_ZONE, LocalZone, local_zone
@@ -33,9 +35,21 @@ SIGNS: Final = (
     *(b"uuid1", b"uuid6", b"uuid7", b"sqlite", b"sched", b"cookie", b"statsmodels", b"getpid"),
     *(b"import_module", b"__import__"),
 )
-"""Code reaches the date or the local zone only through a name that contains one of these words.
+"""With one of these words, code may reach the date or the zone although it uses only `TIMELESS` modules.
 
-They also decide the records of an oracle's computations, so a change would make stored ones unverifiable.
+They alone decide the records of an oracle's computations, so a change would make stored ones unverifiable.
+"""
+TIMELESS: Final = frozenset(
+    {"__future__", "abc", "array", "base64", "binascii", "bisect", "builtins", "cmath", "collections"}
+    | {"contextlib", "copy", "copyreg", "csv", "dataclasses", "decimal", "enum", "errno", "fractions"}
+    | {"functools", "genericpath", "glob", "hashlib", "heapq", "io", "itertools", "json", "math", "numbers"}
+    | {"numpy", "operator", "os", "pathlib", "pickle", "posixpath", "random", "re", "statistics", "string"}
+    | {"struct", "sys", "textwrap", "types", "typing", "warnings", "zlib"}
+    | {"sklearn", "threadpoolctl"}
+)
+"""These modules put no date into a result unless they are asked for it. Any other may, as `zipfile` does.
+
+Their calls are spared the clock, which would multiply a short call's fuel and make its unit's id vary.
 """
 CLOCK_FUEL: Final = 2 * 10**7
 """Covers the guest. An oracle's function gets it beside its limit, because a published limit cannot grow."""
@@ -47,6 +61,12 @@ def may_read_clock(code: bytes) -> bool:
     """Return whether a part of an archive may lead to the clock. A false alarm only costs some fuel."""
     code = code.lower().replace(b"known", b"").replace(b"runtime", b"")
     return any(sign in code for sign in SIGNS)
+
+
+@lru_cache(maxsize=16)
+def may_use_date(modules: frozenset[str]) -> bool:
+    """Return whether one of these top-level modules belongs to a runtime and may read the clock itself."""
+    return any(one in sys.stdlib_module_names or one in science_packages() for one in modules - TIMELESS)
 
 
 @dataclass(slots=True)
@@ -84,24 +104,29 @@ class RunClock:
         return replace(call, pieces=pieces)
 
 
-def with_clock(data: bytes, start: int, zone: LocalZone = UTC_ZONE) -> bytes:
-    """Return an archive whose clock starts at `start` nanoseconds since 1970, or raise `ArchiveTooLarge`."""
+def with_clock(data: bytes, start: int, zone: LocalZone | None = None) -> bytes:
+    """Return an archive whose clock starts at `start` nanoseconds since 1970, or raise `ArchiveTooLarge`.
+
+    Without a zone, this is a record in UTC, which others rebuild byte for byte.
+    """
     function, arguments = container.split(data)
-    function, steps = function_with_clock(function)
-    return archive.join(function, _arguments(arguments, steps, start, zone))
+    function, steps = function_with_clock(function, is_record=zone is None)
+    return archive.join(function, _arguments(arguments, steps, start, zone or UTC_ZONE))
 
 
 @lru_cache(maxsize=4)
 def _head(head: bytes) -> tuple[bytes, tuple[Step, ...]]:
-    function, steps = function_with_clock(head[12 : 12 + int.from_bytes(head[8:12])])
+    function, steps = function_with_clock(head[12 : 12 + int.from_bytes(head[8:12])], is_record=False)
     return layout.pack_head(function) if head.startswith(layout.MAGIC) else archive.join(function, b""), steps
 
 
 @lru_cache(maxsize=1)
-def function_with_clock(function: bytes) -> tuple[bytes, tuple[Step, ...]]:
+def function_with_clock(function: bytes, *, is_record: bool = True) -> tuple[bytes, tuple[Step, ...]]:
     """Return the new function part, and the steps of the given one."""
     steps, entry = container.parse_part(function, FUNCTION_TAG)
-    return archive.pack_function((*_replacing(steps[:2]), *steps[2:])[: len(steps)], entry), steps
+    return archive.pack_function(
+        (*_replacing(steps[:2], is_record=is_record), *steps[2:])[: len(steps)], entry
+    ), steps
 
 
 def _arguments(part: bytes, function: tuple[Step, ...], start: int, zone: LocalZone) -> bytes:
@@ -122,20 +147,22 @@ def _arguments(part: bytes, function: tuple[Step, ...], start: int, zone: LocalZ
     return archive.pack_arguments((_replacing((*function, second))[1], *steps), call)
 
 
-def _replacing(steps: tuple[Step, ...]) -> tuple[Step, ...]:
+def _replacing(steps: tuple[Step, ...], *, is_record: bool = True) -> tuple[Step, ...]:
     """Return two steps that load the guest, and pass it these."""
     # Each call of a scientific group repeats the steps, and the later ones find a cheap `load` in `sys`.
     load = b"cbuiltins\ngetattr\n(csys\n__dict__\nVget\ntR(Vnoria_load_clock\ncpickle\nloads\ntR(%btR"
     # Version 2 of the format is the same on every Python.
     begin = b"c%b\nbegin\n(%btR" % (HOME.encode(), pickled(marshal.dumps(steps, 2)))
-    return call_steps(0, "pickle", "loads", load % pickled(_loading()) + begin + pickle.STOP)
+    return call_steps(0, "pickle", "loads", load % pickled(_loading(is_record)) + begin + pickle.STOP)
 
 
 @cache
-def _loading() -> bytes:
+def _loading(is_record: bool) -> bytes:
     """Return a pickle that creates the module `HOME`."""
     name = HOME.encode()
-    program = b"csys\nmodules\nV%b\nctypes\nModuleType\n(V%b\ntRs" % (name, name)
+    # The records' instruction spells ``ctypes``, which `intent.marks` takes for a sign of 32-bit integers.
+    new_module = b"ctypes\nModuleType\n" if is_record else b"c_frozen_importlib\n_new_module\n"
+    program = b"csys\nmodules\nV%b\n%b(V%b\ntRs" % (name, new_module, name)
     program += b"".join(assigning(HOME, each, pickled(packed(each))) for each in ("local_time", "sql_time"))
     program += executing(HOME, "clock_guest") + assigning("sys", "noria_load_clock", b"cbuiltins\nbool\n")
     return program + pickle.STOP

@@ -30,7 +30,7 @@ SIGNS: Final = {
         r"exists|is_?(file|dir)|glob\b|(list|scan|iter)dir|\bf?walk\b|\baccess\b|\bl?stat\b|get(size|.time)"
         r"|open\b|\b(im)?read(?!y)|\bload(txt|mat)?\b|from_?(file|txt)|\bconnect\b|\bshutil\b"
     ),
-    "times": re.compile("(get|st_)[amc]time"),
+    "times": re.compile(r"(?si)(get|st_)[amc]time|stat\(.*\[(-[123]|[789])\b"),
     "prints": re.compile("__stdout__"),
     "ties": re.compile(r"argsort|sort_values|sort_index"),
 }
@@ -38,6 +38,14 @@ SIGNS: Final = {
 INDIRECT: Final = re.compile(r"\b(getattr|eval|exec|attrgetter|methodcaller)\b")
 """With these, a string may name a function."""
 SOURCE_FIELDS: Final = {container.FUNCTION: 7, container.CLASS: 5}
+"""The position of a step's source, which follows its file and its first line."""
+PRINTING: Final = re.compile(
+    r"print\((?!.*\bfile=(?!(sys\.)?std))|(sys\.)?std(out|err)\.(write|flush)\("
+    r"|[\w.]+\.(debug|info|warning|set_description|set_postfix)\("
+)
+"""Matches the statements whose only effect is a line in the log."""
+ASSIGNMENTS: Final = (ast.Assign, ast.AugAssign, ast.AnnAssign)
+VARIABLES: Final = (ast.Name, ast.Attribute, ast.Subscript)
 
 
 class GapWatcher:
@@ -86,18 +94,22 @@ def _helper_modules(steps: Iterable[Step], first: int) -> set[int]:
 
 
 def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
-    texts = []
+    names, sources = [], []
     for step in steps:
         if step[0] == container.IMPORT:
-            texts.append(step[2])
+            names.append(step[2])
         elif step[0] in SOURCE_FIELDS and step[1] not in helpers:
-            texts.append(step[SOURCE_FIELDS[step[0]]])
-    return subjects_in(texts)
+            at = SOURCE_FIELDS[step[0]]
+            sources.append(step[at - 2 : at + 1])
+    return subjects_in(sources, names)
 
 
-def subjects_in(texts: list[str]) -> set[str]:
-    """Return what must be observed in the code of these sources."""
+def subjects_in(sources: list[tuple[str, int, str]], names: Iterable[str] = ()) -> set[str]:
+    """Return what must be observed in these (file, first line, text), which also use the imported `names`."""
+    texts = [*names, *(text for _, _, text in sources)]
     subjects = {subject for subject, sign in SIGNS.items() if any(map(sign.search, texts))}
+    if "clocks" in subjects:
+        subjects.update(*(_progress_lines(*source) for source in sources))
     return subjects if may_look_for_files(texts) else subjects - {"files"}
 
 
@@ -113,9 +125,7 @@ def may_look_for_files(texts: Iterable[str]) -> bool:
 @lru_cache(maxsize=256)
 def _foreign_names(text: str) -> str:
     """Return the names that a source may take from elsewhere, or all its text if it does not parse alone."""
-    try:
-        nodes = list(ast.walk(parse_quietly(text)))
-    except (SyntaxError, ValueError, RecursionError):
+    if not (nodes := _nodes(text)):
         return text
     called = {id(node.func) for node in nodes if isinstance(node, ast.Call)}
     variables = {node.arg for node in nodes if isinstance(node, ast.arg)}
@@ -130,6 +140,55 @@ def _foreign_names(text: str) -> str:
         elif isinstance(node, ast.Import | ast.ImportFrom):
             names.append(ast.unparse(node))
     return " ".join(names)
+
+
+def _nodes(text: str) -> list[ast.AST]:
+    try:
+        return list(ast.walk(parse_quietly(text)))
+    except (SyntaxError, ValueError, RecursionError):
+        return []
+
+
+@lru_cache(maxsize=256)
+def _progress_lines(file: str, first: int, text: str) -> frozenset[str]:
+    """Return the subjects that name the lines on which a comparison only decides whether to print."""
+    nodes = _nodes(text) if PRINTING.search(text) else []
+    branches = (node for node in nodes if isinstance(node, ast.If) and _only_prints(node, nodes))
+    lines = (line for one in branches for line in range(one.lineno, (one.end_lineno or 0) + 1))
+    return frozenset(f"{file.rpartition('/')[2]!a}:{first + line - 1}".replace(" ", "") for line in lines)
+
+
+def _only_prints(branch: ast.If, nodes: list[ast.AST]) -> bool:
+    """Return whether a branch prints, and otherwise only sets variables that serve this branch or prints."""
+    body = [*branch.body, *branch.orelse]
+    setting = [one for one in body if not _is_print(one)]
+    if setting == body or not all(isinstance(one, ASSIGNMENTS) for one in setting):
+        return False
+    assigned = _variables(setting, ast.Store)
+    # Code elsewhere may read a flag, or a variable that this source never reads.
+    if not assigned <= _variables(nodes[:1], ast.Load) or any(map(_sets_flag, setting)):
+        return False
+    others = [node for node in nodes if isinstance(node, ASSIGNMENTS)]
+    serving: list[ast.AST] = [branch, *filter(_is_print, nodes)]
+    while users := [one for one in others if one not in serving and _variables([one], ast.Load) & assigned]:
+        serving += users
+        assigned |= _variables(users, ast.Store)
+    inside = {node for one in serving for node in ast.walk(one)}
+    outside = [node for node in nodes if isinstance(node, VARIABLES) and node not in inside]
+    return assigned.isdisjoint(_variables(outside, ast.Load))
+
+
+def _is_print(node: ast.AST) -> bool:
+    return isinstance(node, ast.Expr) and bool(PRINTING.match(ast.unparse(node)))
+
+
+def _sets_flag(assignment: ast.AST) -> bool:
+    return ast.unparse(assignment).endswith(("= True", "= False"))
+
+
+def _variables(trees: Iterable[ast.AST], use: type[ast.expr_context]) -> set[str]:
+    nodes = (node for tree in trees for node in ast.walk(tree))
+    return {ast.unparse(node) for node in nodes if isinstance(node, VARIABLES) and type(node.ctx) is use}
 
 
 def installation(first: int, subjects: str) -> tuple[Step, ...]:

@@ -16,7 +16,7 @@ from noria.functions.capture.state.sent_globals import SentOrder
 from noria.functions.captured import STANDARD, Call
 from noria.functions.preludes import gaps
 from noria.functions.preludes.bytecode import call_steps, executing, module_steps
-from noria.work.guest.container import MAX_ARCHIVE_BYTES, Step
+from noria.work.guest.container import Step
 from noria.work.science_guest import layout
 
 DIAGNOSTICS: Final = "noria_diagnostics"
@@ -46,10 +46,10 @@ def observed(
     orders: tuple[SentOrder, ...],
     given: tuple[object, ...] = (),
 ) -> Call:
-    """Return a call or a group that observes its changeable modules and `subjects`, if it has room.
+    """Return a call or a group that observes its changeable modules and `subjects`.
 
     `drawing` has the modules whose random generators it observes. `orders` are those of the global sets, and
-    `given` those of the sets among the arguments.
+    `given` those of the sets among the arguments. Raise `ArchiveTooLarge` if they do not fit.
     """
     words = _words_in_head(call.pieces[0]) | _words_in(call.pieces[-1] if any(call.code.arguments) else b"")
     checks_floats = call.runtime != STANDARD.runtime and not words.isdisjoint(FLOAT_CHECKS)
@@ -78,7 +78,8 @@ def observed(
         parts = tuple(extended(part, installs=not number) for number, part in enumerate(tail.calls))
         last = layout.pack_tail(tail._replace(calls=parts))
     pieces = (*call.pieces[:-1], last)
-    return replace(call, pieces=pieces) if sum(map(len, pieces)) <= MAX_ARCHIVE_BYTES else call
+    archive.check_size(sum(map(len, pieces)))
+    return replace(call, pieces=pieces)
 
 
 def _words_in(code: bytes) -> frozenset[str]:

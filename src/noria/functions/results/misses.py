@@ -79,8 +79,6 @@ class UnsentState:
     """A record of what was not sent with a call, from which its misses are explained later."""
 
     variables: frozenset[str] = frozenset()
-    has_env: bool = False
-    """Whether the user has chosen the call's variables."""
     walks: Sequence[Walk] = ()
     searched: Collection[str] = ()
     """The modules whose code computes the names of its globals."""
@@ -163,8 +161,8 @@ class UnsentState:
         if kind == "variable" and name in self.variables:
             remedy = f'pass env={{"{name}": ...}} to the executor, or pass the value as an argument'
             return f"a call read the environment variable {name}, which stays in this process: {remedy}"
-        if kind == "variables" and self.variables and not self.has_env:
-            return "a call listed the environment, which has none of this process's variables: see env="
+        if kind == "variables" and self.variables:
+            return "a call listed the environment, which has only the variables of env=: read them by name"
         if kind == "arguments":
             return "a call parsed sys.argv, which stays in this process: pass the arguments as a list"
         if kind == "listing" and (left := [one for one in _names(name) if self._refusal(name, one)]):

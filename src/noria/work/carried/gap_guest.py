@@ -30,16 +30,20 @@ FORMATS = ("WEBP", "AVIF")
 """Pillow does not register these formats at all if it lacks their codecs."""
 SENT_SECONDS = range(1_767_025_600, 1_767_225_600)
 """The sandbox gives sent files these times, one second apart. Its clock starts at their end."""
+TIMES = {7: "st_atime", 8: "st_mtime", 9: "st_ctime"}
+"""A file's status also has these times at these positions, in whole seconds."""
 
 monitoring: Any = vars(sys).get("monitoring")
 notices: dict[str, Any] = {}
 watched: set[str] = set()
 readings: set[Any] = set()
 """The places at which the present call has read a clock."""
+judged: set[Any] = set()
+"""The places whose readings decide nothing."""
 
 
 def install(subjects: list[str]) -> None:
-    """Watch ``errors``, ``clocks`` or ``times`` until the unit ends."""
+    """Watch ``errors``, ``clocks`` or ``times`` until the unit ends. Other subjects are `_is_progress`."""
     watched.update(subjects)
     monitoring.use_tool_id(TOOL, "noria")
     monitoring.register_callback(TOOL, monitoring.events.EXCEPTION_HANDLED, _on_handler)
@@ -50,8 +54,18 @@ def install(subjects: list[str]) -> None:
     monitoring.set_events(TOOL, events)
     if "times" in watched:
         status = __import__("os").stat_result
-        for name in ("st_atime", "st_mtime", "st_ctime", "st_atime_ns", "st_mtime_ns", "st_ctime_ns"):
-            setattr(status, name, _watched_time(vars(status)[name], 7 + "amc".index(name[3])))
+        status.__getitem__ = _status_item
+        for index, name in TIMES.items():
+            for form in name, f"{name}_ns":
+                setattr(status, form, _watched_time(vars(status)[form], index))
+
+
+def _status_item(status: Any, index: Any) -> Any:
+    """Take a time from its attribute, which is watched and follows the real clock."""
+    if type(index) is slice:
+        return tuple([_status_item(status, one) for one in range(len(status))[index]])
+    plain = tuple.__getitem__(status, index)
+    return int(getattr(status, name) // 1) if (name := TIMES.get(index % len(status))) else plain
 
 
 def _watched_time(plain: Any, index: int) -> property:
@@ -59,8 +73,9 @@ def _watched_time(plain: Any, index: int) -> property:
 
     def read(status: Any) -> Any:
         frame: Any = sys._getframe(1)
-        frame = frame.f_back if frame.f_globals.get("__name__") == "genericpath" else frame
-        if status[index] in SENT_SECONDS and _is_sent(frame):
+        while frame.f_globals is globals() or frame.f_globals.get("__name__") == "genericpath":
+            frame = frame.f_back
+        if tuple.__getitem__(status, index) in SENT_SECONDS and _is_sent(frame):
             _tell("time | ", frame)
         return plain.__get__(status)
 
@@ -186,7 +201,7 @@ def _is_clock(function: Any) -> bool:
 
 
 def _note_reading(frame: Any) -> bool:
-    """Report a call that polls the clock, and return True. One that measures its duration reads it twice."""
+    """Report a call that polls the clock. Return True if this place needs no further watching."""
     place = []
     outermost = caller = frame
     while caller and not str(caller.f_globals.get("__name__")).startswith(HARNESSES):
@@ -198,29 +213,46 @@ def _note_reading(frame: Any) -> bool:
     if outermost.f_trace_lines:
         outermost.f_trace_lines = False
         readings.clear()
+    # A call that measures its duration reads the clock at two places.
     is_repeated = tuple(place) in readings
     # A budget may be spent at its first test.
     is_tested = bool(readings) and not is_repeated and _is_in_condition(frame)
     readings.add(tuple(place))
     # Packages also poll the clock for their progress bars and statistics.
-    if is_tested or (is_repeated and _is_own(frame)):
-        if is_tested or _is_compared(frame):
-            _tell("clock | ", frame)
-        elif "polled" not in watched:
-            # A unit has room for only a few notices, and a graver one may follow.
-            watched.add("polled")
-            _tell("poll | ", frame)
+    if not (is_tested or (is_repeated and _is_own(frame))) or tuple(place) in judged:
+        return False
+    if is_tested or _is_compared(frame):
+        _tell("clock | ", frame)
         return True
-    return False
+    # A unit has room for only a few notices, and a graver one may follow.
+    if not judged:
+        _tell("poll | ", frame)
+    judged.add(tuple(place))
+    # Another caller may use a returned reading for a budget.
+    return not _returns(_steps_by_line(frame)[frame.f_lineno])
 
 
-def _is_compared(frame: Any) -> bool:
-    """Return whether a function compares what its present line computes, as it does with a time budget."""
+def _is_progress(frame: Any, line: int) -> bool:
+    """Return whether `preludes.gaps` has found that this line only decides whether to print."""
+    return f"{frame.f_code.co_filename.rpartition('/')[2]!a}:{line}".replace(" ", "") in watched
+
+
+def _steps_by_line(frame: Any) -> dict[Any, list[Any]]:
     import dis
 
     lines: dict[Any, list[Any]] = {}
     for step in dis.get_instructions(frame.f_code):
         lines.setdefault(step.positions and step.positions.lineno, []).append(step)
+    return lines
+
+
+def _returns(steps: list[Any]) -> bool:
+    return any(step.opname == "RETURN_VALUE" for step in steps)
+
+
+def _is_compared(frame: Any) -> bool:
+    """Return whether a function compares what its present line computes, as it does with a time budget."""
+    lines = {line: steps for line, steps in _steps_by_line(frame).items() if not _is_progress(frame, line)}
 
     def names(steps: list[Any], action: str) -> set[Any]:
         # One instruction may name two variables.
@@ -228,8 +260,9 @@ def _is_compared(frame: Any) -> bool:
         return {name for value in values for name in (value if type(value) is tuple else (value,))} - {None}
 
     reached = lines.pop(frame.f_lineno, [])
-    if any(step.opname == "RETURN_VALUE" for step in reached) and _is_own(frame.f_back):
-        return bool(names(reached, "COMPARE_OP")) or _is_compared(frame.f_back)
+    if _returns(reached) and _is_own(caller := frame.f_back):
+        is_used = not _is_progress(caller, caller.f_lineno)
+        return is_used and (bool(names(reached, "COMPARE_OP")) or _is_compared(caller))
     while users := [one for one in lines if names(lines[one], "LOAD") & names(reached, "STORE")]:
         reached += [step for one in users for step in lines.pop(one)]
     return bool(names(reached, "COMPARE_OP"))
@@ -238,7 +271,7 @@ def _is_compared(frame: Any) -> bool:
 def _is_in_condition(frame: Any) -> bool:
     code = frame.f_code
     ends = (end for start, end, _ in code.co_lines() if start <= frame.f_lasti < end)
-    end = next(ends)
+    end = 0 if _is_progress(frame, frame.f_lineno) else next(ends)
     return any(frame.f_lasti < branch < end for branch, _, _ in code.co_branches())
 
 

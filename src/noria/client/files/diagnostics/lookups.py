@@ -41,14 +41,11 @@ from noria.primitives.voice import Once, tell, warn
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
 
-TIMES: Final = frozenset(
+UNSENT_TIMES: Final = frozenset(
     name
-    for time in ("mtime", "ctime", "atime", "birthtime")
+    for time in ("ctime", "atime", "birthtime")
     for name in (f"get{time}", f"st_{time}", f"st_{time}_ns", f"ST_{time.upper()}")
 )
-OBSERVED_TIMES: Final = frozenset(name for name in TIMES if name.islower() and "birth" not in name)
-"""`gap_guest` reports these. It cannot observe an index such as ``stat.ST_MTIME``."""
-UNSENT_TIMES: Final = frozenset(name for name in TIMES if "mtime" not in name.lower())
 """No program can set the other times of a file, or keep them from changing, so a jail gives only one."""
 LINK_READERS: Final = frozenset(
     {"subprocess", "Popen", "check_call", "check_output", "system", "popen", "make_archive"}
@@ -153,7 +150,7 @@ class Lookups:
                     self.on_programs(" ".join(texts))
                     self._current.on_program()
             else:
-                problems = surprises(found.names - OBSERVED_TIMES, texts, source)
+                problems = surprises(found.names, texts)
             if renaming.names:
                 problems[FileNotSent] = alias_problem(
                     found, renaming, parameters_of(function, positional, named)
@@ -309,19 +306,13 @@ def _is_below_current(folder: Path) -> bool:
     return False
 
 
-def surprises(names: Set[str], texts: Iterable[str], source: FolderSource | None) -> dict[type[Warning], str]:
-    """Say what silently differs in the sandbox for code with these names and strings, given its folder."""
-    found: dict[type[Warning], str] = {}
-    if (used := TIMES & names) and _has_files(source):
-        found[SandboxWarning] = (
-            f"uses {min(used)}, but the times of your files do not travel, and follow the order of their "
-            "names instead: read the times on your machine, and pass them as arguments"
-        )
+def surprises(names: Set[str], texts: Iterable[str]) -> dict[type[Warning], str]:
+    """Say what silently differs in the sandbox for code with these names and strings."""
     # A bare `tmp` is more often the name of a column or a variable.
     pattern = SCRATCH_PATH if FOLDER_MAKERS.isdisjoint(names) else SCRATCH_NAME
     if path := next(filter(pattern.match, texts), ""):
-        found[FileNotWritten] = IN_SCRATCH.format(path[:200])
-    return found
+        return {FileNotWritten: IN_SCRATCH.format(path[:200])}
+    return {}
 
 
 def _native_surprises(names: Set[str], source: FolderSource | None) -> dict[type[Warning], str]:

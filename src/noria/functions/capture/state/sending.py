@@ -73,6 +73,7 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         # A map encodes its calls late, and they must not see what the script has changed since.
         if is_new(graph, "libraries", frozenset(libraries), count):
             send_library_state(summary, libraries)
+    graph.libraries = frozenset(libraries | graph.imported | graph.seen.packages)
     if summary.behaviours:
         send_arguments(summary)
     if "entry_points" in summary.names:
@@ -90,7 +91,7 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         graph.texts = graph.texts if graph.first else frozenset(summary.texts)
     if graph.guest.is_science:
         _enable_table_results(graph)
-        _note_versions(summary, libraries)
+        _note_versions(summary)
     is_reading = any(one.uses.reads.behaviours or one.uses.reads.variables for one in graph.sources)
     return _watchers(summary, lookups) if is_reading or graph.modules_used or _seeks_modules(graph) else []
 
@@ -107,9 +108,9 @@ def _send_guarded_imports(graph: FunctionCapture) -> None:
         graph.add_call("the imports", "", GUEST(import_guest.stand_in), [statement.module])
 
 
-def _note_versions(summary: CaptureSummary, libraries: set[str]) -> None:
+def _note_versions(summary: CaptureSummary) -> None:
     graph = summary.graph
-    used = libraries | graph.imported | graph.seen.packages
+    used = set(graph.libraries)
     if not graph.used_names.isdisjoint(("import_module", "__import__")):
         used.update(text.partition(".")[0] for text in summary.texts)
     code = " ".join(source.text for source in summary.sources if source.is_users)
@@ -227,7 +228,6 @@ def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> Un
     given = [name for name, _ in function.options.setup.env]
     return UnsentState(
         _own_variables(walks).difference(given) if is_watched else frozenset(),
-        bool(given),
         [(walk.bound, walk.module_steps, walk.refusals) for walk in walks],
         {
             one.home
