@@ -66,6 +66,17 @@ def test_a_scripts_seed_gives_the_same_numbers_here_and_on_miners(noria, job):
 
 
 @pytest.mark.long
+def test_a_job_fails_a_line_that_repeats_the_numbers_of_a_resumed_one(noria, job):
+    Path("draw.py").write_text("import random\nrandom.seed(1)\ndef main(n):\n    return random.random()\n")
+    words = ("draw.py", "--map", "lines", "--output", "out")
+    Path("lines").write_text("1\n")
+    assert noria("run", *words, "-j1").returncode == 0
+    Path("lines").write_text("1\n2\n")
+    assert job(*words).returncode == 1
+    assert "line 2 drew the same numbers from 'random' as line 1" in Path("out").read_text()
+
+
+@pytest.mark.long
 def test_a_programs_seed_gives_the_same_numbers_here_and_on_miners(noria, job, tmp_path):
     program = place(tmp_path, DRAW)
     words = (program.path, "--output", "out", *FUEL)

@@ -135,10 +135,11 @@ def test_an_optional_library_brings_its_runtime_and_its_seed_is_observed(science
 
 
 @pytest.mark.long
-def test_a_file_from_before_optional_packages_were_sent_resumes():
-    run(PURE, "ImportNotSent")
+@pytest.mark.parametrize("text", [PURE, GUARDED.format("numpy", "numpy", "numpy and '7'")])
+def test_a_file_from_before_optional_packages_were_sent_resumes(science, text):
+    run(text, "ImportNotSent")
     first = json.loads(Path("out").read_text().splitlines()[0])
     del first["observed"]
     Path("out").write_text(json.dumps(first | {"result": "earlier"}) + "\n")
     with pytest.warns(UserWarning, match="ran without the packages"):
-        assert run(PURE) == ["earlier", "7"]
+        assert run(text) == ["earlier", "7"]
