@@ -106,7 +106,7 @@ class Watch:
         storage: Storage,
         memory_bytes: int,
         linked: LinkedFiles | None = None,
-        on_size: Callable[[int], None] | None = None,
+        on_size: Callable[[int], int | None] | None = None,
     ) -> None:
         self.usage = UsageRecorder(jail.meter)
         self._jail = jail
@@ -182,7 +182,8 @@ class Watch:
         # The spool is a copy of files that are about to go, so only the larger of the two counts.
         used = max(self._scratch_bytes + deleted_bytes, spooled_bytes)
         if self._on_size is not None:
-            self._on_size(used)
+            # The next count may be far off, and deleted files must not end the jail meanwhile.
+            self._scratch_bytes -= self._on_size(used) or 0
             if is_counting:
                 self._safe_free_bytes = max(0, free - RECOUNT_BYTES)
             # A larger call ends first, which may make room.

@@ -142,7 +142,20 @@ async def test_the_files_of_an_interrupted_start_give_way_to_the_next(world):
     earlier = world.folder / terms.KEPT / terms.HOME / f"{terms.INTERRUPTED}1"
     await world.until(lambda: not earlier.exists())
     (world.folder / terms.KEPT / terms.PROJECT / "go").touch()
-    assert (await world.ended()).exit_code == 0
+    ended = await world.ended()
+    assert (ended.exit_code, ended.has_dropped_files) == (0, True)
+    assert f"~/{earlier.name} is deleted" in await world.log()
+
+
+async def test_the_kept_files_of_its_calls_do_not_end_a_script(world):
+    world.storage_bytes = 64 << 20
+    await world.miner.restart()
+    kept = f"~/{terms.UNPLACED}"
+    fill = f"mkdir {kept}; head -c 20M /dev/zero > {kept}/a; head -c 20M /dev/zero > large"
+    await world.order(f"{fill}; while [ -e {kept} ]; do sleep 0.1; done; sleep 1")
+    ended = await world.ended()
+    assert (ended.exit_code, ended.has_dropped_files) == (0, True)
+    assert f"{kept} is deleted" in await world.log()
 
 
 async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypatch):

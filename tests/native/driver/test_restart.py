@@ -119,5 +119,7 @@ def test_a_workflow_keeps_its_files_and_no_link_is_followed(folder, tmp_path):
     Path("a").write_text("mine")
     folder.interrupted(2).symlink_to(outside)
     folder.set_aside(2, 1 << 20)
-    folder.drop_interrupted(2)
+    shutil.rmtree(folder.interrupted(1))
+    (Path.home() / terms.UNPLACED / "1").mkdir(parents=True)
+    assert folder.make_room(1 << 20, 3) == 0 < folder.make_room(1, 3)
     assert [path.read_text() for path in outside.iterdir()] == ["theirs"]

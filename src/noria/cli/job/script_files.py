@@ -93,6 +93,11 @@ def _failure(record: ScriptRecord, found: CollectedFiles) -> OperationError | No
 
 
 def _file_warnings(found: CollectedFiles) -> Iterator[str]:
+    if found.state is not None and found.state.has_dropped_files:
+        yield (
+            "the script's storage was full, so the member has deleted files from before a restart, or calls' "
+            "files that had no place in output= or writes=: the script's log names their folders"
+        )
     if found.stale:
         yield (
             f"the script has rewritten {some_names(found.stale)}, but your copy still has the OLD content, "

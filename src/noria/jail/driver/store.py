@@ -24,6 +24,7 @@ from noria.jail.opening import open_as
 from noria.jail.placing import plan_folder
 from noria.jail.process import hand_over, remove_folder
 from noria.jail.protocol.calls import Call
+from noria.jail.usage import disk_bytes
 from noria.market.messages import Grant
 from noria.primitives.disk.files import PRIVATE, sync_folder, write_atomically
 from noria.primitives.hashes import blake3
@@ -61,6 +62,8 @@ class StoredDriver(msgspec.Struct, kw_only=True):
         How long the last start has run. As for any call, the time before a restart is free.
     size, size_max
         The folder's bytes when it was last measured, and the most that it may have.
+    has_dropped_files
+        Whether `DriverFolder.make_room` has deleted any.
     """
 
     grant: Grant
@@ -81,6 +84,7 @@ class StoredDriver(msgspec.Struct, kw_only=True):
     ended_at: int | None = None
     size: int = 0
     size_max: int
+    has_dropped_files: bool = False
 
 
 def content_hash(chunks: Iterable[bytes]) -> bytes:
@@ -194,10 +198,27 @@ class DriverFolder:
         """Return the folder with what `set_aside` has moved."""
         return self.kept / terms.HOME / f"{terms.INTERRUPTED}{start}"
 
-    def drop_interrupted(self, start: int) -> None:
-        """Delete that folder, without following a link. The jail may be running."""
-        with suppress(RecursionError):
-            shutil.rmtree(self.interrupted(start), ignore_errors=True)
+    def make_room(self, needed_bytes: int, start: int) -> int:
+        """Delete the folders that Noria has filled unasked, if that suffices. Return the freed bytes.
+
+        The log names each one. The jail of this `start` may be running, so no link is followed.
+        """
+        folders = [*map(self.interrupted, range(1, start)), self.kept / terms.HOME / terms.UNPLACED]
+        if disk_bytes(folders) < needed_bytes:
+            return 0
+        # The whole is measured, because a script could have further links to the deleted files.
+        before = left = disk_bytes([self.kept])
+        for folder in filter(os.path.lexists, folders):
+            if before - left >= needed_bytes:
+                break
+            with suppress(RecursionError):
+                shutil.rmtree(folder, ignore_errors=True)
+            left = disk_bytes([self.kept])
+            # The script may hold a lease on its log, for which a plain opening would wait.
+            flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK
+            with suppress(OSError), open(os.open(self.kept / terms.LOG, flags), "w", encoding="utf-8") as log:
+                log.write(f"noria: ~/{folder.name} is deleted, because the script's storage is full\n")
+        return max(0, before - left)
 
     def sent(self) -> dict[str, bytes]:
         """Return the `fingerprint` of each sent file. A folder ends with a slash, and has an empty one."""

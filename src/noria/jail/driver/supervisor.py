@@ -100,7 +100,6 @@ class Driver:
         self.unserved_since = inf
         self.orders: dict[object, Callable[[], None]] = {}
         self._files: FolderSource | None = None
-        self._dropped_starts = 0
         self._run: Run | None = None
         self._note = ""
         self._may_clean_up = True
@@ -124,7 +123,9 @@ class Driver:
         reason = stored.reason if self.has_ended else stored.reason or self.note
         exit_code = stored.exit_code if self.has_ended else None
         shown = reason[:REASON_CHARACTERS_MAX]
-        return ScriptState(self.name, phase, shown, exit_code, stored.starts, self.is_funded)
+        return ScriptState(
+            self.name, phase, shown, exit_code, stored.starts, self.is_funded, stored.has_dropped_files
+        )
 
     def attach(self, order: object, files: FolderSource | None, on_end: Callable[[], None]) -> None:
         """Take an order, whose files become the project at the first start and after each restart."""
@@ -302,15 +303,16 @@ class Driver:
             driver=jail,
         )
 
-    def _on_size(self, size: int) -> None:
-        """Note the jail's bytes on the disk, and end it if they are too many. Runs in the jail's thread."""
-        self.stored.size = size
-        if size > self.stored.size_max and self._dropped_starts < self.stored.starts - 1:
-            # The files of an interrupted start must not end a script that would fit without them.
-            self._dropped_starts += 1
-            self.folder.drop_interrupted(self._dropped_starts)
-        elif size > self.stored.size_max:
+    def _on_size(self, size: int) -> int:
+        """Note the jail's bytes on the disk, and end it if they are too many. See `DriverJail.on_size`."""
+        stored = self.stored
+        excess = size - stored.size_max
+        freed = min(size, self.folder.make_room(excess, stored.starts)) if excess > 0 else 0
+        stored.size = size - freed
+        stored.has_dropped_files |= freed > 0
+        if freed < excess:
             raise LimitReached(Status.OUTPUT_LIMIT, f"it wrote more than {self._share()}")
+        return freed
 
     async def _watch(self, run: Run) -> None:
         """Wait until the jail is dead, and end it if the driver must end."""

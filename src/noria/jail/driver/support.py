@@ -52,15 +52,15 @@ class DriverJail:
     place
         The project's path in the jail. It is not the worker's working folder, which is emptied after a call.
     on_size
-        Gets the bytes that the jail has on the disk, often and in the jail's thread. It may raise
-        `noria.jail.exchange.LimitReached`.
+        Gets the bytes that the jail has on the disk, often and in the jail's thread. It returns how
+        many it has freed, or raises `noria.jail.exchange.LimitReached`.
     """
 
     folder: DriverFolder
     place: str
     python: Python
     network: DriverNetwork
-    on_size: Callable[[int], None]
+    on_size: Callable[[int], int]
 
     def mounts(self) -> list[JailMount]:
         """Return what the jail sees beyond a call's."""

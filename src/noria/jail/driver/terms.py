@@ -43,6 +43,8 @@ LOG: Final = "log"
 INTERRUPTED: Final = "noria-interrupted-"
 """With the number of a start, this names a folder in `HOME`. It has what that start wrote to `PROJECT` and
 `HOME`, below these names."""
+UNPLACED: Final = "noria-kept"
+"""The folder in `HOME` to which the script's executors write the files that have no other place."""
 HOME_PREFIX: Final = ".noria-home/"
 """The files in the script's home folder return below this name, except its hidden ones: those are its wallet
 and the caches of libraries. The name is hidden itself, so that they stay out of the owner's project."""

@@ -134,6 +134,8 @@ class ScriptState(Message, frozen=True, omit_defaults=True):
         How often the host has started it.
     is_funded
         Whether the host's node shows the outer job, its cap and the purse.
+    has_dropped_files
+        Whether the host has deleted set-aside or kept files, so that the script stays within its storage.
     """
 
     name: Annotated[str, Meta(pattern=rf"\A{DRIVER_NAME}\Z")]
@@ -142,6 +144,7 @@ class ScriptState(Message, frozen=True, omit_defaults=True):
     exit_code: Annotated[int, Meta(ge=-255, le=255)] | None = None
     starts: Count = 0
     is_funded: bool = False
+    has_dropped_files: bool = False
 
 
 class ScriptFile(Message, frozen=True, omit_defaults=True):
