@@ -13,8 +13,10 @@ from typing import Any, cast
 
 import pytest
 
-from noria.cli.job.script_files import _file_lines, _file_warnings
+from noria.cli.job.script_files import _failure, _file_lines, _file_warnings
 from noria.client.files.delivery import writer
+from noria.client.files.output import DiskRoom
+from noria.client.files.report import UNOBSERVED
 from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
@@ -22,10 +24,11 @@ from noria.operate.submitted import collecting, records, watching
 from noria.operate.submitted.collecting import collect_files, save_sent
 from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink
 from noria.operate.submitted.placing import EDITED, FAILED, NOT_EMPTY, RUNNING, CollectedFiles, is_program
-from noria.operate.submitted.project import read_project
+from noria.operate.submitted.project import places_of, read_project
 from noria.primitives.errors import OperationError
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
+from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.ids import blob_id
 
 SENT = {"main.py": b"pass\n", "table.csv": b"old\n", "input.txt": b"in\n"}
@@ -134,8 +137,27 @@ def test_no_edit_since_submit_is_replaced_or_removed(script: Script) -> None:
     assert found.stayed == {"input.txt": EDITED}
 
 
-def test_an_older_file_that_was_not_sent_gives_way_and_is_named(script: Script) -> None:
-    (script.base / "last.txt").write_bytes(b"last week\n")
+def test_the_users_file_that_was_not_sent_stays_until_it_is_removed(script: Script) -> None:
+    (script.base / "log").write_bytes(b"history\n")
+    script.record.created = time.time() + 1
+    records.save_record(script.record)
+    script.changes = {"log": b"row\n"}
+    found = script.collect()
+    assert (script.files()["log"], (found.aside_folder / "log").read_bytes()) == (b"history\n", b"row\n")
+    assert ("log still has" in next(_file_warnings(found)), script.is_deleted) == (True, False)
+    assert "repeat" in str(_failure(script.record, found))
+    (script.base / "log").unlink()
+    assert (script.collect().held, script.files()["log"], script.is_deleted) == ([], b"row\n", True)
+
+
+def test_files_that_the_host_has_deleted_are_mentioned(script: Script) -> None:
+    script.now = ScriptState(script.record.name, "ended", exit_code=0, has_dropped_files=True)
+    assert "storage was full" in next(_file_warnings(script.collect()))
+
+
+def test_an_earlier_jobs_file_that_was_not_sent_gives_way_and_is_named(script: Script) -> None:
+    earlier = writer.PlaceWriter(places_of(script.base), DiskRoom())
+    earlier.write(earlier, EMPTY_FOLDER, {"last.txt": b"last week\n"}, UNOBSERVED)
     script.record.created = time.time() + 1
     records.save_record(script.record)
     script.changes = {"last.txt": b"this week\n"}

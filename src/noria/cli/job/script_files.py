@@ -23,19 +23,8 @@ from noria.primitives.formatting import count_of
 from noria.primitives.times import format_time
 
 FILE_FATES: Final = (
-    *(
-        "written",
-        "renamed",
-        "stale",
-        "beside",
-        "spared",
-        "unsent",
-        "aside",
-        "folders",
-        "modes",
-        "wrong_modes",
-    ),
-    *("removed", "stayed", "missing", "omitted"),
+    *("written", "renamed", "stale", "beside", "spared", "unsent", "held", "aside", "folders"),
+    *("modes", "wrong_modes", "removed", "stayed", "missing", "omitted"),
 )
 """The fields of `CollectedFiles` that ``collect --json`` prints."""
 
@@ -85,7 +74,7 @@ def _failure(record: ScriptRecord, found: CollectedFiles) -> OperationError | No
     state = found.state
     if state is None:
         return OperationError("there are no files to collect")
-    if state.phase == "ended" and found.missing:
+    if state.phase == "ended" and (found.missing or found.held):
         return OperationError(f"some files are missing: repeat {records.command_for('collect', record)}")
     if watching.has_failed(state):
         return OperationError(f"the script has not succeeded: see {records.command_for('logs', record)}")
@@ -102,6 +91,12 @@ def _file_warnings(found: CollectedFiles) -> Iterator[str]:
         yield (
             f"the script has rewritten {some_names(found.stale)}, but your copy still has the OLD content, "
             "because Python could run it: read the version that ends in .txt, and rename it to use it"
+        )
+    if found.held:
+        yield (
+            f"{some_names(found.held)} still has your OLD content, which the script did not get and may have "
+            f"meant to continue. Its version is in {found.aside_folder}. Remove yours, or merge the two "
+            "into it, and collect again. To continue a file, send it with --files"
         )
     if found.unsent:
         yield (

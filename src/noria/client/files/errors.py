@@ -32,7 +32,7 @@ class FileNotWritten(UserWarning):
 
 
 class AppendRefused(FileExistsError):
-    """A call has appended to a file in ``writes=`` that it was not sent, and so lacks the old rows."""
+    """A call may have added to a file in ``writes=`` that it was not sent, and then lacks the old rows."""
 
 
 class ChangesHeldBack(Error, RuntimeError):

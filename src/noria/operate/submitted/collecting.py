@@ -97,7 +97,7 @@ async def collect_files(link: ScriptLink, record: ScriptRecord, found: Collected
     if not record.is_collected:
         try:
             await _fetch_all(link, record, found)
-            if found.state.phase != "ended" or found.missing:
+            if found.state.phase != "ended" or found.missing or found.held:
                 return
             await _save_log(link, folder / LOG, found)
         except OSError as error:

@@ -87,7 +87,9 @@ class CollectedFiles:
     spared
         The same for the files that were not sent, and that a failed script has written.
     unsent
-        The files that were not sent, and that the script's have replaced so far. They lie in `before_folder`.
+        Earlier jobs' files that were not sent, and that the script's have replaced. See `before_folder`.
+    held
+        The user's own files that were not sent. The script's versions wait in `aside_folder`.
     folders
         The new empty folders.
     modes, wrong_modes
@@ -112,6 +114,7 @@ class CollectedFiles:
     beside: dict[str, str] = field(default_factory=dict)
     spared: dict[str, str] = field(default_factory=dict)
     unsent: list[str] = field(default_factory=list)
+    held: list[str] = field(default_factory=list)
     folders: list[str] = field(default_factory=list)
     modes: list[str] = field(default_factory=list)
     wrong_modes: list[str] = field(default_factory=list)
@@ -182,15 +185,18 @@ class ProjectWriter:
         is_edited = bool(saved) and self._is_edited(name, saved)
         is_unsent = bool(saved) and not self._ledger.shared(name) and self._places.path(saved).exists()
         # The script has begun an unsent file from nothing, and nobody knows whether it meant to append.
-        # Usually it has run again into an ignored folder. If the old results kept their names there, or lay
-        # beside the new ones, the next step would silently read them. So the old file leaves the project, for
-        # a folder that is never pruned. Only a failed script's leftovers must not displace it.
+        # Usually it has run again into an ignored folder, so an earlier job's file leaves the project, for a
+        # folder that is never pruned. Only a failed script's leftovers must not displace it.
         if is_edited or (is_unsent and found.state is not None and has_failed(found.state)):
             # The suffix comes last, so that a pattern such as ``*.csv`` does not find both versions.
             saved = self._saved_name(f"{saved}.job-{self._record.job or self._record.name}")
             if saved:
                 self._write(name, saved, version, source)
                 (found.beside if is_edited else found.spared)[name] = saved
+        elif is_unsent and self._is_users(saved):
+            # The ledger omits it, so that the next collection places it if the user has made way.
+            self._put_aside(name, source)
+            found.held.append(saved)
         elif saved:
             if is_unsent:
                 self._keep_unsent(saved)
@@ -204,6 +210,7 @@ class ProjectWriter:
                 found.unsent.append(saved)
         if not saved:
             self._put_aside(name, source)
+            found.aside.append(name)
             self._ledger.bits[name] = version.is_executable
             self._note(name, version.digest, found.aside_folder, name)
 
@@ -302,6 +309,10 @@ class ProjectWriter:
         ):
             shutil.copyfileobj(old, new)
 
+    def _is_users(self, saved: str) -> bool:
+        path = self._places.path(saved)
+        return path.stat().st_size > 0 and not self._writer.backups.has_written(saved, digest_of(path))
+
     def _is_edited(self, name: str, saved: str) -> bool:
         """Return whether the project has a version that the user has made since ``submit``."""
         path = self._places.path(saved)
@@ -339,7 +350,6 @@ class ProjectWriter:
         except (FileExistsError, NotADirectoryError, IsADirectoryError):
             # An earlier collection has left a file where there is a folder now, or the reverse.
             source.replace(self._found.aside_folder / source.name)
-        self._found.aside.append(name)
 
     def _note(self, name: str, digest: str, root: Path, saved: str) -> None:
         self._folders.update(root / folder for folder in Path(saved).parents)

@@ -16,7 +16,7 @@ from typing import Any
 SOUGHT, PROBED, ROOTED = "spa"
 """Patterns that the user's code or a library looks for, and the absolute form of one in the sandbox."""
 FRESH, EDITED, REMOVED, MADE, FAILED, READ = "fermwt"
-"""Paths that are written anew, added to, removed, new folders, written in vain, or read in ``/tmp``."""
+"""Paths that are written anew, added to, removed, new folders, written in vain, or read."""
 CUT = "c"
 """Says that notes are missing. It has no path."""
 NOTES_MAX = 50_000
@@ -94,11 +94,11 @@ def watch(*further: tuple[Any, str, Any, Any]) -> None:
         (os, "lstat access", None, missing),
         (os, "open", _creating, missing),
         (os, "listdir scandir", _listing, None),
-        (os, "remove unlink rmdir", _removing, missing),
+        (os, "remove unlink rmdir", _removing, _missing_for_removal),
         (os, "rename replace", _renaming, missing),
         (os, "mkdir", _making, None),
         (os, "symlink", lambda src, dst, *_, **__: _making(dst), None),
-        (io, "open", _opening, missing),
+        (io, "open", _opening, _missing_for_opening),
         *further,
     ):
         for name in names.split():
@@ -230,9 +230,9 @@ def _quietly(observe: Any, positional: Any, named: dict[str, Any]) -> None:
         return
 
 
-def missing(path: Any = "", *_: object, file: Any = "", **__: object) -> None:
+def missing(path: Any = "", *_: object, is_needed: bool = True, **__: object) -> None:
     """Note a path that the call looks for, if it is absent although the call has not removed it."""
-    path = os.fsdecode(path or file)
+    path = os.fsdecode(path)
     if SOUGHT + path in notes and roots.get(os.getcwd().rstrip("/") + "/") == "":
         # A loop may look for one path by the million.
         return
@@ -243,7 +243,17 @@ def missing(path: Any = "", *_: object, file: Any = "", **__: object) -> None:
         if f"{REMOVED}{folder}/" in notes:
             return
     if notes.keys().isdisjoint((REMOVED + name, f"{REMOVED}{name}/", FRESH + name)):
-        _seek(kind, name.translate(_ESCAPES), path.translate(_ESCAPES))
+        _seek(kind if is_needed else PROBED, name.translate(_ESCAPES), path.translate(_ESCAPES))
+
+
+def _missing_for_removal(path: Any, **_: object) -> None:
+    missing(path, is_needed=False)
+
+
+def _missing_for_opening(file: Any, mode: str = "r", *_: object, **__: object) -> None:
+    missing(file)
+    if "r" in mode and PROBED + (name := _name(file)).translate(_ESCAPES) in notes:
+        note(READ, name)
 
 
 def _opening(file: Any, mode: str = "r", *_: object, opener: object = None, **__: object) -> None:

@@ -1,8 +1,9 @@
 """``writes=``: deliver a call's files, keep what they replace, and name each that may differ from a pool's.
 
 A call works on a copy, and gets only the files that were sent. If it appends to another one, it returns only
-its own rows, and so fails. Other uses of such a file look like "remove it if it exists, and then write it",
-which is right, so the client only names the file. A file on the disk is *unseen* unless the call was sent
+its own rows. So it fails if it is seen to append to such a file, to read it or to test for it. If it simply
+overwrites the file, that is replaced. Commands and compiled code are not observed, so they replace only what
+a call has written, and the client names the file. A file on the disk is *unseen* unless the call was sent
 exactly that version.
 
 `writer.py` replaces the files, and delivers removals, empty folders and execute bits.
