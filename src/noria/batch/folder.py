@@ -18,7 +18,7 @@ from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.diagnostics.lookups import ELSEWHERE, Lookups
 from noria.client.files.diagnostics.working_names import WorkingNameSearch
-from noria.client.files.errors import AppendRefused, FileChanged
+from noria.client.files.errors import AppendRefused, FileChanged, FileNotWritten
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.inputs.absolute_names import CurrentFolder
 from noria.client.files.inputs.details import with_backups
@@ -145,7 +145,7 @@ class UnitFolder:
         self._reads_clock = False
         self._home = ""
         self._told = Once()
-        self._kept = KeptFiles()
+        self._kept = KeptFiles(allowed)
         self._output_dir: OutputFolder | None = None
         self._output = ""
         if not names and not writes and (output_dir is None or not (script or native_bytes)):
@@ -292,14 +292,18 @@ class UnitFolder:
         """
         files = ended.returned
         saved = saved_paths(ended.returned, self._output_dir, self.places)
-        self._kept.keep({name: data for name, data in ended.returned.items() if name not in saved})
+        self._kept.keep(ended.abandoned, has_failed=True)
+        try:
+            self._kept.keep({name: data for name, data in ended.returned.items() if name not in saved})
+        except FileNotWritten as error:
+            raise OperationError(str(error)) from None
         if self.writer is not None:
             placed, files = self.writer.places.split(files)
             try:
                 with _disk_errors(self.writer.places.base):
                     self._deliver(ended, placed)
             except AppendRefused:
-                self._kept.keep({name: ended.returned[name] for name in saved})
+                self._kept.keep({name: ended.returned[name] for name in saved}, has_failed=True)
                 raise
         if self._output_dir is not None:
             with _disk_errors(self._output_dir.path):
@@ -349,6 +353,7 @@ class UnitFolder:
 
     def close(self) -> None:
         """Say how many files may differ from a pool's, and drop old backups."""
+        self._kept.close()
         if self.writer is not None:
             self.writer.close()
 

@@ -149,7 +149,7 @@ def decode_outcome(outcome: Outcome, versions: Collection[VersionPair] = ()) -> 
 
 
 def reviewed(answer: CallResult, files: UnitFiles, folder: UnitFolder, line: int | None = None) -> CallResult:
-    """Return a call's outcome, or a failure if it has met a difference. Its own files are then dropped."""
+    """Return a call's outcome, or a failure if it has met a difference. Its files then have no place."""
     assert folder.observer is not None
     notices = folder.observer.sifted(answer.observed.get("notices", ()))
     try:
@@ -157,6 +157,7 @@ def reviewed(answer: CallResult, files: UnitFiles, folder: UnitFolder, line: int
     except Warning as error:
         if not is_unallowed(error):
             raise
+        files.abandoned |= files.returned
         files.returned = {}
         if answer.failure is None or answer.failure.type not in HAVE_ADVICE:
             traceback = answer.failure.traceback if answer.failure else None

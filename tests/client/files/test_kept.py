@@ -1,16 +1,20 @@
 """Written files that have no other place go to the state folder."""
 
 import shutil
+import tempfile
+import warnings
 from pathlib import Path
 
 import pytest
 
-from noria import FileNotWritten
+from noria import FileNotWritten, LocalExecutor
 from noria.client.files import kept
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.kept import KeptFiles, kept_runs
 from noria.jail.driver import terms
 from noria.jail.driver.requests import list_changes
+from noria.primitives.differences import Allowed
+from tests.cli.command import noria
 from tests.client.files.differential import contents
 
 
@@ -48,28 +52,62 @@ def test_the_owner_of_a_submitted_script_can_collect_its_kept_files(state, monke
     monkeypatch.setattr(Path, "home", lambda: state / terms.HOME)
     monkeypatch.setenv(terms.GRANT_VARIABLE, "a grant")
     KeptFiles().keep({"model": b"weights"})
-    assert list_changes(state, {}, 1 << 20, lambda: None).files[-1].path.endswith("/1/model")
+    listed = list_changes(state, {}, 1 << 20, lambda: None).files[-1].path
+    assert Path(listed).match(f"{terms.UNPLACED}/*/1/model")
 
 
-def test_earlier_runs_give_way_before_a_run_loses_its_own_files(monkeypatch):
-    monkeypatch.setattr(kept, "BYTES_MAX", 2 * kept.FILE_BYTES_MIN)
-    earlier, _ = KeptFiles().keep({"a": b"earlier"})
-    run = KeptFiles()
+def test_ended_runs_give_way_before_a_call_fails_for_its_lost_files(monkeypatch):
+    monkeypatch.setattr(kept, "BYTES_MAX", 3 * kept.FILE_BYTES_MIN)
+    going, ended, run = KeptFiles(), KeptFiles(), KeptFiles()
+    in_use, earlier = (each.keep({"a": b"earlier"})[0] for each in (going, ended))
+    ended.close()
     first, _ = run.keep({"a": b"first"})
     assert earlier.exists()
-    run.keep({"a": b"second"})
-    assert not earlier.exists()
-    with pytest.warns(FileNotWritten, match="'b' are lost"):
-        assert run.keep({"b": b"third"}) == (None, {})
-    assert contents(first.parent) == {b"first", b"second"}
+    run.keep({"a": b"second", "b": b"third"})
+    assert (in_use.exists(), earlier.exists()) == (True, False)
+    with pytest.raises(FileNotWritten, match=r"'b' are lost.*--allow FileNotWritten"):
+        run.keep({"b": b"fourth"})
+    assert contents(first.parent) == {b"first", b"second", b"third"}
 
 
-def test_an_unusable_state_folder_fails_no_call(state):
+def test_a_call_whose_files_are_lost_still_delivers_the_others_and_may_be_allowed(monkeypatch):
+    monkeypatch.setattr(kept, "BYTES_MAX", 0)
+    with pytest.raises(FileNotWritten):
+        ExecutorFiles(output="rest").call(None)[2].hand_over({".a": b"lost", "b": b"saved"}, bytes(32))
+    assert contents("rest") == {b"saved"}
+    with pytest.warns(FileNotWritten, match="are lost"):
+        assert KeptFiles(Allowed.of("FileNotWritten")).keep({"a": b""}) == (None, {})
+
+
+def test_a_deleted_or_unusable_state_folder_loses_no_new_file(state, tmp_path, monkeypatch):
     run = KeptFiles()
     run.keep({"a": b""})
     shutil.rmtree(state / "noria")
     assert run.keep({"a": b"again"})[1]["a"].read_bytes() == b"again"
     shutil.rmtree(state / "noria")
     (state / "noria").touch()
-    with pytest.warns(FileNotWritten, match="cannot take them"):
-        assert run.keep({"a": b""}) == (None, {})
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    assert KeptFiles().keep({"a": b"elsewhere"})[1]["a"].read_bytes() == b"elsewhere"
+
+
+@pytest.mark.long
+def test_the_sandbox_keeps_a_failed_calls_files_and_returns_those_of_the_projects_tmp(capsys):
+    def train(fails):
+        Path("tmp/inner").mkdir(parents=True)
+        Path("tmp/inner/log").write_text(f"log {fails}")
+        if fails:
+            Path("model").write_text("weights")
+            raise ValueError
+
+    with LocalExecutor(1, output="rest") as executor, warnings.catch_warnings(action="error"):
+        executor.submit(train, fails=False).result()
+        assert isinstance(executor.submit(train, fails=True).exception(), ValueError)
+    [run] = kept_runs()
+    assert (Path("rest/tmp/inner/log").read_text(), contents(run)) == ("log False", {b"log True", b"weights"})
+    assert f"failed calls, such as 'model', are kept in {run}" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_a_command_keeps_the_files_of_a_failed_script():
+    Path("train.py").write_text("def main():\n    open('model', 'w').write('weights')\n    raise ValueError")
+    assert "failed calls, such as 'model'" in noria("run", "train.py").stderr

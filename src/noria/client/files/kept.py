@@ -12,15 +12,17 @@ import tempfile
 import threading
 import time
 from collections.abc import Collection, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
 from noria.client.files.delivery.backups import state_folder
+from noria.client.files.delivery.locks import locked
 from noria.client.files.diagnostics.missing import PARTS_MAX, TO_APPEND
 from noria.client.files.errors import FileNotWritten
 from noria.client.files.output import Content, streamed
 from noria.market.requester.inside import GRANT_VARIABLE
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.formatting import memory_size
 from noria.primitives.text import one_line
 from noria.primitives.voice import Once, tell, warn
@@ -29,7 +31,7 @@ from noria.work.files.source import ChunkUnavailable
 
 KEPT: Final = "kept"
 BYTES_MAX: Final = 20 << 30
-"""The limit for all runs together. It exceeds what a single call can return."""
+"""The limit for a run and the ended ones together. It exceeds what a single call can return."""
 FILE_BYTES_MIN: Final = 64 << 10
 """What a smaller file counts. This bounds their number, so that a run can measure them all in seconds."""
 FREE_BYTES_MIN: Final = 1 << 30
@@ -40,6 +42,7 @@ NAMED: Final = (
     "written files such as {!r} are kept in {}, until later runs need the room: to choose their place, use "
     "output= or writes= (--output-dir, --writes), and names without a leading dot"
 )
+OF_FAILED: Final = "the files of failed calls, such as {!r}, are kept in {}, until later runs need the room"
 LOST: Final = (
     "written files such as {!r} are lost, because {}: use output= or writes= (--output-dir, --writes)"
 )
@@ -49,11 +52,12 @@ _TOOL_STATE: Final = re.compile(r"(\A|/)(\.(git|hg|svn|[^/]*cache)|__pycache__)(
 class KeptFiles:
     """Gives one run a folder, with a numbered one in it for each call that has files. Thread-safe.
 
-    Above `BYTES_MAX`, the folders of the oldest runs are deleted. Nothing here fails a call, because its
-    files may be mere scratch files.
+    Above `BYTES_MAX`, the folders of the oldest runs that have ended are deleted.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, allowed: Allowed = NOTHING_ALLOWED) -> None:
+        self._allowed = allowed
+        self._in_use = ExitStack()
         self._lock = threading.Lock()
         self._told = Once()
         self._folder: Path | None = None
@@ -62,9 +66,15 @@ class KeptFiles:
         self._bytes = 0
 
     def keep(
-        self, files: Mapping[str, Content], edited: Collection[str] = ()
+        self, files: Mapping[str, Content], edited: Collection[str] = (), *, has_failed: bool = False
     ) -> tuple[Path | None, dict[str, Path]]:
-        """Write a call's files, except the caches of tools. Return their folder, and each one's path."""
+        """Write a call's files, except the caches of tools. Return their folder, and each one's path.
+
+        Raises
+        ------
+        FileNotWritten
+            If one is lost, unless that is allowed, or the call `has_failed` already.
+        """
         names = {_kept_name(name): name for name in files if not _TOOL_STATE.search(name)}
         if not names:
             return None, {}
@@ -79,18 +89,33 @@ class KeptFiles:
             )
         except (OSError, ChunkUnavailable) as error:
             written, problem = [], f"the state folder cannot take them ({one_line(str(error))})"
-        if (lost := names.keys() - written) and self._told.claim(LOST):
-            warn(LOST.format(names[min(lost)], problem), FileNotWritten, may_raise=False)
-        if written and self._told.claim(NAMED):
+        topic = OF_FAILED if has_failed else NAMED
+        if written and self._told.claim(topic):
             added = min((name for name in files if name in edited), default="")
             advice = added and f". To let calls add to {added!r}, create it first, and {TO_APPEND}"
-            tell(NAMED.format(names[min(written)], self._folder) + advice)
+            tell(topic.format(names[min(written)], self._folder) + advice)
+        if lost := names.keys() - written:
+            message = LOST.format(names[min(lost)], problem)
+            # The host of a submitted script may delete the folder at any time, so that the script can go on.
+            if not (has_failed or GRANT_VARIABLE in os.environ):
+                self._allowed.check(FileNotWritten, message)
+            if self._told.claim(LOST):
+                warn(message, FileNotWritten, may_raise=False)
         return folder if written else None, {names[name]: folder / name for name in written}
+
+    def close(self) -> None:
+        """Let later runs delete this one's folder."""
+        self._in_use.close()
 
     def _next_folder(self) -> Path:
         if self._folder is None:
-            self._earlier = kept_runs()
-            self._folder = new_folder(KEPT)
+            try:
+                self._earlier = kept_runs()
+                self._folder = new_folder(KEPT)
+            except OSError:
+                self._folder = Path(tempfile.mkdtemp(prefix=f"noria-{KEPT}-"))
+            with suppress(OSError):
+                self._in_use.enter_context(locked(self._folder, waits=False))
         self._calls += 1
         return self._folder / str(self._calls)
 
@@ -100,7 +125,9 @@ class KeptFiles:
         ) < needed_bytes and self._earlier:
             oldest = min(self._earlier)
             del self._earlier[oldest]
-            shutil.rmtree(oldest, ignore_errors=True)
+            # A run that is still going holds the lock, and is bounded on its own.
+            with suppress(OSError), locked(oldest, waits=False):
+                shutil.rmtree(oldest, ignore_errors=True)
         return room
 
 

@@ -28,6 +28,8 @@ MARK = b"noria/files/1"
 INITARGS = ".noria/initargs"
 """Has an empty folder for each path that a native call gets only because ``initargs`` holds it."""
 
+_CURRENT = "/.noria/current-folder"
+"""The client removes this from the names of returned files."""
 _SYSTEM = ("usr", "bin", "sbin", "lib", "lib64", "etc", "opt", "var", "run", "proc", "sys", "dev", "packages")
 _LIBRARIES = ("<frozen", "<noria", "/packages/", "/noria/", "/usr/", f"{sys.base_prefix}/lib")
 _PASSING = ("os", "genericpath", "posixpath", "pathlib", "glob", "configparser", "noria_files", "noria_clock")
@@ -50,6 +52,8 @@ _watchers: dict[Any, Any] = {}
 """What stands for each replaced function."""
 _removed: set[str] = set()
 """The paths that the call has removed. While there are none, no miss can be its own doing."""
+_in_own_tmp: set[str] = set()
+"""The relative paths below ``tmp`` that a unit in the sandbox has used."""
 
 
 class Watched:
@@ -124,7 +128,12 @@ def install() -> None:
     write = harness.write_all
 
     def write_all(descriptor: int, output: bytes) -> None:
+        # These files return, so the client must not take them for unread scratch files.
+        for name in _in_own_tmp:
+            note(READ, name)
         report = finished()
+        for name in sorted(_in_own_tmp):
+            _quietly(_return_from_tmp, (name,), {})
         if report or "noria_files" in sys.modules:
             write(descriptor, MARK + len(report).to_bytes(4) + report)
         write(descriptor, output)
@@ -135,6 +144,13 @@ def install() -> None:
         _watchers[plain] = _cheap_test(plain, accepts)
         vars(os.path)[name] = vars(sys.modules["genericpath"])[name] = _watchers[plain]
     watch()
+
+
+def _return_from_tmp(name: str) -> None:
+    """Let a file of the project's ``tmp`` return. The sandbox takes that folder for ``/tmp``."""
+    if stat.S_ISREG(_stat(f"/{name}").st_mode):
+        os.makedirs(os.path.dirname(f"{_CURRENT}/{name}"), exist_ok=True)
+        os.link(f"/{name}", f"{_CURRENT}/{name}")
 
 
 def _note_cheaply(text: Any, frame: Any) -> bool:
@@ -345,7 +361,10 @@ def _seek(kind: str, pattern: str, given: str) -> None:
 def _name(path: Any) -> str:
     path = os.fsdecode(path)
     if path[:1] != "/" and roots.get(os.getcwd()) == "":
-        return str(os.path.normpath(path))
+        name = str(os.path.normpath(path))
+        if name.startswith("tmp/") and not hooks:
+            _in_own_tmp.add(name)
+        return name
     # A relative path keeps its ``..``, which leads elsewhere in a call.
     whole = os.path.realpath(path) + "/" if os.path.isabs(path) else os.path.join(os.getcwd(), path)
     root = next(filter(whole.startswith, roots))
