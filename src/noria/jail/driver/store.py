@@ -216,7 +216,7 @@ class DriverFolder:
             left = disk_bytes([self.kept])
             # The script may hold a lease on its log, for which a plain opening would wait.
             flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK
-            with suppress(OSError), open(os.open(self.kept / terms.LOG, flags), "w", encoding="utf-8") as log:
+            with suppress(OSError), os.fdopen(os.open(self.kept / terms.LOG, flags), "w") as log:
                 log.write(f"noria: ~/{folder.name} is deleted, because the script's storage is full\n")
         return max(0, before - left)
 
