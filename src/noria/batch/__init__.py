@@ -5,7 +5,7 @@ one input, whether it is a line, a table's row or an element of JSON. A *unit* i
 line, and a *record* is its result as JSON. The package is unrelated to batches of receipts.
 
 - `inputs` reads the lines, and `folder` provides the files that each unit sees and saves those that it
-  returns. `lookups` warns of files that a script will not find.
+  returns.
 - `script` and `program` make one unit, and `units` runs one alone. `tasks` and `unit_io` give a program's
   inputs their output files.
 - `map` runs a script's lines through a `MapRunner`, and writes their records to `results`. Its own runner

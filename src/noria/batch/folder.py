@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.batch.edits import LineEdits
-from noria.batch.lookups import ScriptLookups
-from noria.batch.observing import ScriptObserver
+from noria.batch.observing import ScriptObserver, for_script
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.diagnostics.lookups import ELSEWHERE, Lookups
@@ -37,7 +36,7 @@ from noria.client.files.places import (
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.report import FileReport
 from noria.client.files.spellings import are_one, real_path
-from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.client.files.unit_files import SCRATCH, Review, UnitFiles
 from noria.client.resume.interrupted import bring_back_missing
 from noria.functions.capture.origins import CannotTravel, ImportNotSent
 from noria.functions.capture.scripts import Script, ScriptFunction
@@ -48,6 +47,7 @@ from noria.functions.zones import local_zone
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.types import Hash32
 from noria.primitives.voice import Once
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
@@ -101,8 +101,8 @@ class UnitFolder:
         The places of ``--writes``, what delivers their files, and what repeats a call after a clash, or None.
     outside
         The paths outside the current folder, or None.
-    lookups, observer
-        Check a script's calls, once `function` has selected one.
+    observer
+        Checks a script's calls, once `function` has selected one.
 
     Raises
     ------
@@ -133,7 +133,7 @@ class UnitFolder:
         self.models_digest = b""
         self._current: CurrentFolder | None = None
         self._is_native = bool(native_bytes)
-        self.lookups: ScriptLookups | None = None
+        self._review: Review | None = None
         self.observer: ScriptObserver | None = None
         self.places: WrittenPlaces | None = None
         self.writer: PlaceWriter | None = None
@@ -233,7 +233,7 @@ class UnitFolder:
         is_placed = bool(self._home) and ELSEWHERE not in self._home
         if not is_placed and any("__file__" in text for _, text in script.sources.values()):
             lookups.note_code(self._script.absolute())
-        self.lookups = ScriptLookups(script, self._script.name, self.source, lookups, self._reporter)
+        self._review = lookups.review_of(self._script.name, self._script.name, self.source, UNCHANGED)
         return called
 
     def observed(self, archive: bytes) -> bytes:
@@ -250,9 +250,10 @@ class UnitFolder:
 
         `own` has the names of the files that the call has written.
         """
-        assert self.lookups is not None
+        assert self._review is not None
         assert self.observer is not None
-        self.lookups.review(own, report)
+        for text in self._review(own, report).values():
+            self._reporter.warn(one_line(for_script(text)))
         self.observer.judge(notices, line)
 
     def program(self, program: ProgramId) -> ProgramId:

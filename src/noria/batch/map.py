@@ -427,8 +427,6 @@ class LineMap:
             self.counts.finished += 1
             self.counts.failed += 1
             return
-        if lookups := self.runner.folder.lookups:
-            lookups.check(arguments)
         unit = self.runner.unit_id(archive).hex()
         earlier = self.results.lookup(line, unit, self._former(line, arguments, unit))
         # A run may be killed after an edit, and before any record names its seed.

@@ -92,16 +92,16 @@ def test_a_deleted_or_unusable_state_folder_loses_no_new_file(state, tmp_path, m
 
 @pytest.mark.long
 def test_the_sandbox_keeps_a_failed_calls_files_and_returns_those_of_the_projects_tmp(capsys):
-    def train(fails):
+    def train(log, fails):
         Path("tmp/inner").mkdir(parents=True)
-        Path("tmp/inner/log").write_text(f"log {fails}")
+        log.write_text(f"log {fails}")
         if fails:
             Path("model").write_text("weights")
             raise ValueError
 
     with LocalExecutor(1, output="rest") as executor, warnings.catch_warnings(action="error"):
-        executor.submit(train, fails=False).result()
-        assert isinstance(executor.submit(train, fails=True).exception(), ValueError)
+        executor.submit(train, Path("tmp/inner/log"), fails=False).result()
+        assert isinstance(executor.submit(train, Path("tmp/inner/log"), fails=True).exception(), ValueError)
     [run] = kept_runs()
     assert (Path("rest/tmp/inner/log").read_text(), contents(run)) == ("log False", {b"log True", b"weights"})
     assert f"failed calls, such as 'model', are kept in {run}" in capsys.readouterr().err

@@ -315,25 +315,6 @@ def test_looking_for_a_file_that_stays_here_fails_each_call(function, arguments,
             )
 
 
-@pytest.mark.parametrize(
-    ("function", "arguments", "warning"),
-    [
-        (lambda number: print(f"tmp/{number}.csv"), (1,), FileNotWritten),
-        (lambda: Path("tmp").mkdir(exist_ok=True), (), FileNotWritten),
-        (lambda name: name, ("./tmp/a",), FileNotWritten),
-        (lambda path: path, (Path("tmp/a"),), FileNotWritten),
-        (lambda table: table["tmp"], ({},), None),
-        (lambda: Path("/tmp/a", "tmp2/a", "a/tmp/a"), (), None),
-    ],
-)
-def test_a_folder_named_tmp_warns_once(function, arguments, warning):
-    files = ExecutorFiles(output="results")
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        for _ in range(2):
-            files.submitted(function, arguments, {})[1].note_code([function])
-    assert [each.category for each in caught] == ([warning] if warning else [])
-
-
 def test_a_namesake_in_another_folder_replaces_no_file(tmp_path, monkeypatch):
     files = ExecutorFiles(["data"])
     (tmp_path / "data").mkdir()

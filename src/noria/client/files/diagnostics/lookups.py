@@ -1,6 +1,6 @@
 """Fail a call that has missed a file of this machine, and warn of other uses of files that may differ.
 
-`exists` and `glob` miss a file that stays on this machine or that another call wrote, times differ, ``tmp``
+`exists` and `glob` miss a file that stays on this machine or that another call wrote, times differ, ``/tmp``
 is scratch space, and a path may lack its upper folders.
 """
 
@@ -53,9 +53,6 @@ LINK_READERS: Final = frozenset(
 """Python follows a link to a folder, but other programs and archives may not."""
 TAR_WRITER: Final = frozenset({"tarfile", "add"})
 """`tarfile` follows a link to read an archive, but stores a link that is added to one."""
-FOLDER_MAKERS: Final = frozenset({"Path", "mkdir", "makedirs", "chdir", "path", "copytree", "extractall"})
-SCRATCH_PATH: Final = re.compile(r"(\./)?tmp/|\./tmp\Z")
-SCRATCH_NAME: Final = re.compile(r"(\./)?tmp(/|\Z)")
 ABSENCE_MARK: Final = re.compile(r"(\A|/)models--[^/]+/\.no_exist(/|\Z)")
 CALLS_MAX: Final = 16
 """Number of a function's units that are checked before they run."""
@@ -78,8 +75,8 @@ ONLY_WRITES: Final = (
     "argument: name it in files= too, or pass the file's own Path"
 )
 IN_SCRATCH: Final = (
-    "names {!r}, but tmp is a call's scratch space, so files written there are discarded: use another folder "
-    "for results, and tempfile for temporary files"
+    "names {!r}, but /tmp is a call's scratch space, so files written there are discarded: use another "
+    "folder for results, and tempfile for temporary files"
 )
 WRITTEN: Final = (
     "looks for or appends to {!r}, which another call wrote, but each call has a folder of its own: return "
@@ -143,14 +140,12 @@ class Lookups:
             for one in found.functions if "__file__" in found.names else ():
                 file = Path(one.__code__.co_filename).absolute()
                 self.note_code(file, str(one.__module__).count(".") + (file.name == "__init__.py"))
-            texts = [*found.texts, *found.strings]
+            problems: dict[type[Warning], str] = {}
             if self._is_native:
                 problems = _native_surprises(found.names, source)
                 if not LINK_READERS.isdisjoint(found.names) or TAR_WRITER.issubset(found.names):
-                    self.on_programs(" ".join(texts))
+                    self.on_programs(" ".join([*found.texts, *found.strings]))
                     self._current.on_program()
-            else:
-                problems = surprises(found.names, texts)
             if renaming.names:
                 problems[FileNotSent] = alias_problem(
                     found, renaming, parameters_of(function, positional, named)
@@ -304,15 +299,6 @@ def _is_below_current(folder: Path) -> bool:
     with suppress(OSError):
         return folder.is_relative_to(Path.cwd())
     return False
-
-
-def surprises(names: Set[str], texts: Iterable[str]) -> dict[type[Warning], str]:
-    """Say what silently differs in the sandbox for code with these names and strings."""
-    # A bare `tmp` is more often the name of a column or a variable.
-    pattern = SCRATCH_PATH if FOLDER_MAKERS.isdisjoint(names) else SCRATCH_NAME
-    if path := next(filter(pattern.match, texts), ""):
-        return {FileNotWritten: IN_SCRATCH.format(path[:200])}
-    return {}
 
 
 def _native_surprises(names: Set[str], source: FolderSource | None) -> dict[type[Warning], str]:
