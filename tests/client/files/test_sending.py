@@ -4,7 +4,6 @@ import json
 import os
 import sqlite3
 import tracemalloc
-import warnings
 from collections import OrderedDict, namedtuple
 from contextlib import closing
 from dataclasses import dataclass
@@ -17,7 +16,6 @@ from noria import (
     CannotTravel,
     FileChanged,
     FileNotSent,
-    FileNotWritten,
     LocalExecutor,
     MalformedResult,
 )
