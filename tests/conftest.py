@@ -32,7 +32,6 @@ from noria.client.files.delivery import writer
 from noria.client.job import settings as settings_module
 from noria.client.job.exit import UNRAISED
 from noria.client.job.vouched import VOUCHED
-from noria.client.maps import late_globals
 from noria.client.resume.program import counts_of_run
 from noria.client.resume.report import ReuseReport
 from noria.client.survey import is_own
@@ -208,7 +207,6 @@ def other_tests_are_no_part_of_the_script(request: pytest.FixtureRequest) -> Ite
         patch.setattr(changes, "_own_modules", lambda: list(filter(belongs, own_modules())))
         patch.setattr(changes, "_INDEX", changes._ChangeIndex())
         patch.setattr(differences, "is_own", is_in_script)
-        patch.setattr(late_globals, "is_own", is_in_script)
         yield
 
 

@@ -183,15 +183,17 @@ def test_equal_inputs_draw_different_numbers_and_a_seed_repeats_them(opened: Ope
 
 
 @pytest.mark.long
-def test_a_raised_fuel_limit_warns_once_of_other_random_numbers(opened: Opened) -> None:
+def test_a_raised_fuel_limit_warns_once_of_other_random_numbers_and_a_seed_forbids_it(opened: Opened) -> None:
     def draws(**settings: Any) -> set[bytes]:
-        with opened(LONG_DRAW), executor(LONG_DRAW, seed=1, **settings) as program:
+        with opened(LONG_DRAW), executor(LONG_DRAW, **settings) as program:
             return {program.submit_input(b"").result(PATIENCE) for _ in range(3)}
 
     with pytest.warns(UnrepeatableRandomNumbers, match="set fuel_limit") as told:
         assert len(draws()) == 3
     assert len(told) == 1
-    assert draws(fuel_limit=10**10) == draws(fuel_limit=10**10)
+    with pytest.raises(OutOfFuel, match="fuel_limit"):
+        draws(seed=1)
+    assert draws(seed=1, fuel_limit=10**10) == draws(seed=1, fuel_limit=10**10)
 
 
 @pytest.mark.long

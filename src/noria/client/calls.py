@@ -21,7 +21,6 @@ from noria.client.integrations.dask_graphs import refuse_disk_shuffle
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import CALL_SOME
 from noria.client.maps.item_globals import with_item_globals
-from noria.client.maps.late_globals import LateGlobals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.survey import CodeWatch, attributes, is_own, uses, variables_of
@@ -126,7 +125,6 @@ class PreparedFunction:
         self._checked = 0
         self._sent = self._captured
         """In a map, this also holds what the items lead to. The keys of random streams do not cover that."""
-        self._late: LateGlobals | None = None
 
     @property
     def objects(self) -> list[object]:
@@ -135,31 +133,29 @@ class PreparedFunction:
 
     def freeze(self) -> None:
         """Fix the random stream and the data of a call whose arguments, and so its runtime, come later."""
-        self._choose_streams()
-        if self._captured.is_incomplete:
+        if self._streams is not None:
+            self._map_key = self._streams.next_key(b"map" + self._digest)
+        if self._sent.is_incomplete:
             # The call raises this error again if it needs that runtime.
             with suppress(UnencodableValue, ArchiveTooLarge):
-                self._captured.for_science()
+                self._sent.for_science()
 
-    def begin_map(self, items: Sequence[tuple[Any, ...]] = ()) -> None:
-        """Choose a map's streams, and copy what its known `items` lead to: calls are encoded much later."""
+    def begin_map(self, items: Sequence[tuple[Any, ...]] = ()) -> set[int]:
+        """Choose a map's streams, and copy what its known `items` lead to: calls are encoded much later.
+
+        Return the ids of the objects that the items only refer to, because they are sent with the function.
+        """
         self._sent = with_item_globals(self._captured, items)
-        is_extended = self._sent is not self._captured
-        if is_extended:
+        if self._sent is not self._captured:
+            self.has_files = self._sent.has_files
             own = self._own_part(self._sent)
             self._draws |= may_draw(own)
             self._reads_clock |= may_read_clock(own)
             self._in_globals = global_generators(self._sent.bound)
             self._orders = set_orders(self._sent.bound, self._sent.code.values())
-        self._late = LateGlobals(
-            self.name, expects_late=is_extended or self._sent.computes_names or not items
-        )
         self._check_code(self._sent.code.values())
-        self._choose_streams()
-
-    def _choose_streams(self) -> None:
-        if self._streams is not None:
-            self._map_key = self._streams.next_key(b"map" + self._digest)
+        self.freeze()
+        return self._sent.pin() if items else set()
 
     def call(
         self,
@@ -177,7 +173,6 @@ class PreparedFunction:
         call = _briefly(encode_call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
         self._check_code(call.code)
-        self._check_late(call, index)
         values = [*positional, *(named or {}).values()]
         if not self._needs_keys(call):
             return self._observed(call, values)
@@ -202,7 +197,6 @@ class PreparedFunction:
         if len(calls) > 1 and call.needs_own_unit:
             raise NeedsOwnUnit
         self._check_code(call.code)
-        self._check_late(call, first)
         values = list(chain.from_iterable(calls))
         if not self._needs_keys(call):
             return self._observed(call, values)
@@ -250,13 +244,8 @@ class PreparedFunction:
 
     def _own_part(self, captured: CapturedFunction) -> bytes:
         """Return a function's part without Noria's own code."""
-        own = captured.part.replace(packed_modules(), b"") if self.runtime == SCIENCE else captured.part
+        own = captured.part.replace(packed_modules(), b"") if captured.runtime == SCIENCE else captured.part
         return own.replace(guest_text(), b"") if self._is_pool else own
-
-    def _check_late(self, call: Call, index: int) -> None:
-        # The first items are encoded before `map` returns.
-        if self._late is not None and index:
-            self._late.check(call.bound, (one for part in call.code.arguments for one in part.values()))
 
     @cached_property
     def _digest(self) -> bytes:

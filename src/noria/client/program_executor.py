@@ -319,6 +319,8 @@ class ProgramExecutor:
             label=label,
             is_bounded=origin is not None,
             origin=origin,
+            # A higher limit would give other numbers than those of the seed.
+            may_grow=not (self._draws and self._streams.is_seeded),
             offset=partial(self._offset, data) if self._draws else None,
         )
         self._job.calls.name(future, label)

@@ -208,6 +208,11 @@ class CapturedFunction:
         """The objects that are sent with the function."""
         return [*self._graph.kept, *self._graph.seen.met.values()]
 
+    def pin(self) -> set[int]:
+        """Return the ids of the objects that arguments only refer to, even if they change later."""
+        graphs = [one._graph for one in (self, self._science) if one is not None]
+        return {key for graph in graphs for key in (*graph.numbers, *graph.locations, *graph.aliases.pin())}
+
     @property
     def bound(self) -> NamedGlobals:
         """The globals that are sent with the function."""
@@ -372,10 +377,9 @@ class CapturedFunction:
 
     def extended(self, add: AddState, *, needs_science: bool) -> CapturedFunction:
         """Capture the function again, with further state. Its calls may need the scientific runtime."""
-        other = self._capture(self._guest, add=add)
-        if needs_science and not self._guest.is_science:
-            other._science = other._capture(self._guest.with_science())
-        return other
+        guest = self._guest.with_science() if needs_science else self._guest
+        with_files = partial(_or_with_files, lambda options: self._capture(guest, options=options, add=add))
+        return or_without_methods(with_files, self._graph.options)
 
     def _encode(self, encode: EncodeCall, *, is_single: bool) -> Call:
         """Encode a unit. Calls that are too large together get no files, because they can be split."""
@@ -554,8 +558,8 @@ def capture(
     def on_either_runtime(guest: GuestModules, options: CaptureOptions) -> CapturedFunction:
         if not guest.is_science:
             with _suppress_refusal():
-                return _capture(function, bare, name, first, options, guest)
-        return _capture(function, bare, name, first, options, guest.with_science())
+                return _capture(function, bare, name, first, guest, options)
+        return _capture(function, bare, name, first, guest.with_science(), options)
 
     def with_own_packages(options: CaptureOptions) -> CapturedFunction:
         with_state = partial(on_either_runtime, guest, options)
@@ -608,8 +612,8 @@ def _capture(
     bare: Callable[..., Any],
     name: str,
     first: FirstCall | None,
-    options: CaptureOptions,
     guest: GuestModules,
+    options: CaptureOptions,
     add: AddState | None = None,
 ) -> CapturedFunction:
     """Capture a function with its wrappers. `bare` is the function without them."""
@@ -647,7 +651,7 @@ def _capture(
     check_hash_in_data(name, graph, graph, entry)
     part = archive.pack_function(tuple(graph.steps), entry)
     graph.buffers.written.clear()
-    again = partial(_capture, function, bare, name, first, options, add=add)
+    again = partial(_capture, function, bare, name, first, options=options, add=add)
     return CapturedFunction(name, part, graph, graph.guest, again)
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -219,7 +219,7 @@ class NativeBackend:
 
         return CallPlan(self.native.seeded(fn, files.streams), self.native.prepare, start)
 
-    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
         if self.native.limits.outputs:
             raise InvalidOption(
@@ -227,7 +227,6 @@ class NativeBackend:
             )
         if chunksize not in (None, 1):
             self.native.refuse_groups("chunksize")
-        items = read_items()
         name = name_of(fn)
         kind = kind_of(fn)
         encode = self.native.prepare_map(fn, items, chunksize, is_resumed=self.calls.run is not None)

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import os
 import pickle
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from types import CellType, FunctionType
+from types import CellType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from noria.client.diagnostics import NO_DIAGNOSTICS, Diagnostics
 from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.item_search import code_in
-from noria.client.maps.late_globals import LateGlobals
+from noria.client.maps.item_search import code_in, strings_in
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.survey import CodeWatch
 from noria.client.trust import Trust
@@ -46,7 +47,6 @@ from noria.native.image.misses import check_lookups, check_misses
 from noria.native.image.origins import ModuleTransferPolicy, is_global, namespace
 from noria.native.image.shared_memory import SharedCopy
 from noria.native.image.sink import section
-from noria.native.image.stages import LOCATORS
 from noria.native.image.zone import zone_section
 from noria.native.packed_bootstrap import packed_bootstrap
 from noria.native.pickling import CODE, PAYLOAD_BYTES_MAX, Parcel, PoolFunction, too_large
@@ -56,6 +56,7 @@ from noria.native.values.arguments import pickle_long_first
 from noria.native.values.packing import PicklePacker
 from noria.primitives.marshalling import stable_marshal
 from noria.work.carried.set_guest import orders_in
+from noria.work.errors import ArchiveTooLarge
 from noria.work.files.source import FolderSource
 from noria.work.guest.encoder import SCALARS
 
@@ -193,9 +194,6 @@ class NativeFunction:
         self._parcels: list[Parcel] = []
         """The values whose code is in the image."""
         self._shared: _ImagePayload | None = None
-        self._late: LateGlobals | None = None
-        self.is_at_start = False
-        """Whether the next unit has a map's first items, which are encoded before ``map`` returns."""
 
     @property
     def objects(self) -> list[object]:
@@ -211,14 +209,21 @@ class NativeFunction:
         found = {id(one): one for one in chain(code, given)}
         # A closure's data belongs to its item, and must not travel with every call.
         early = [one for one in found.values() if is_global(one)]
+        early += [one for one in code if isinstance(one, type) and not is_global(one)]
         early += [_without_data(one) for one in code if type(one) is FunctionType and not is_global(one)]
         early.sort(key=lambda one: (str(one.__module__), one.__qualname__))
-        self._late = LateGlobals(self.name, expects_late=not calls or not all(map(is_global, code)))
+        early += [one for one in code if type(one) is ModuleType]
+        # Code may import a module that an item names.
+        early += [one for one in strings_in(calls) if re.split("[.:]", one)[0] in sys.modules]
         self._parcels = [Parcel(early, f"an argument of {self.name}", self._builder.origins)]
 
-    def freeze(self) -> None:
-        """Copy the user's modules now, for calls that start later."""
-        self._check_code(self._frozen().image.code_for(self._function))
+    def freeze(self, first: Sequence[object] = ()) -> None:
+        """Copy the user's modules now, for calls that start later and resemble the `first` ones."""
+        parcels = []
+        # The unit of such a call raises the error again, in place of its result.
+        with suppress(CannotTravel, ArchiveTooLarge):
+            parcels = [Parcel(first, f"an argument of {self.name}", self._builder.origins)] if first else []
+        self._check_code(self._frozen(*parcels).image.code_for(self._function))
 
     def call(self, positional: Sequence[object], named: Mapping[str, object] | None = None) -> NativeCall:
         """Encode one call."""
@@ -246,19 +251,7 @@ class NativeFunction:
         if self._shared is None:
             self._parcels = [self._function, *arguments, *self._parcels]
             self._shared = self._share(self._builder.build(self._parcels))
-            # A later item's string may name a module.
-            if self._late and not LOCATORS.isdisjoint(self._shared.image.reach.names):
-                self._late = LateGlobals(self.name, expects_late=True)
         return self._shared
-
-    def _extended(self, first: ModuleImage, arguments: Parcel) -> _ImagePayload:
-        image = self._builder.extend(first, self._parcels, arguments)
-        if self._late is not None and not self.is_at_start:
-            code = [one for one in image.reach.code if id(one) not in first.reach.numbers]
-            added = set(image.reach.variables).difference(first.reach.variables)
-            bound = {(one.module, one.name): namespace(sys.modules.get(one.module)) for one in added}
-            self._late.check(bound, code)
-        return self._share(image)
 
     def _share(self, image: ModuleImage) -> _ImagePayload:
         values = {SETTINGS: image.carried, INITIALIZER: self._builder.initializer, FUNCTION: self._function}
@@ -341,7 +334,7 @@ class NativeFunction:
         is_first = self._shared is None
         shared = self._frozen(arguments)
         if not is_first and not shared.image.holds(arguments):
-            shared = self._extended(shared.image, arguments)
+            shared = self._share(self._builder.extend(shared.image, self._parcels, arguments))
         image = shared.image
         needed = image.code_for(self._function, arguments)
         self._check_code(needed)

@@ -234,10 +234,12 @@ class NativeCalls:
         if is_resumed:
             # The first unit may come long after the fingerprint.
             function.freeze()
+        elif items and self._pool_watch is not None:
+            # A pool's own thread may encode the first unit.
+            function.freeze(items[:1])
         key = streams.next_key(b"map " + name_of(fn).encode()) if streams.is_seeded else b""
 
         def encode(unit: MapUnit, seconds: float) -> NativeCall:
-            function.is_at_start = unit.first == 0
             calls = unit.calls
             if key:
                 keys = unit.files.streams or [streams.key(key, unit.first + at) for at in range(len(calls))]

@@ -84,11 +84,11 @@ def decode_output(
     appendix = AppendixReader(files)
     try:
         if has_raised(stdout):
-            with folders.restoring(stdout):
+            with folders.restoring(stdout, setup.allowed):
                 return _raise(stdout, _classes(stdout, code, sourced), imports, folders)
         encoding = _encoding(stdout, appendix)
         budget = Budget(receive=receive, appended=appendix.value, allowed=setup.allowed)
-        with folders.restoring(encoding):
+        with folders.restoring(encoding, setup.allowed):
             value = decode_any(encoding, _classes(encoding, code, sourced).get, VALUE_BYTES_MAX, budget)
     except MalformedValue as error:
         raise MalformedResult(str(error)) from None

@@ -17,14 +17,14 @@ import operator
 import os
 import threading
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import chain
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 
-from noria.client.dispatch.backend import Items, ReadItems
+from noria.client.dispatch.backend import Items
 from noria.client.dispatch.labels import function_name
 from noria.client.dispatch.unread_errors import UnreadErrors
 
@@ -50,7 +50,18 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 ErrorCallback = Callable[[BaseException], object]
 
-COLLECTIONS: Final[tuple[type, ...]] = (list, tuple, set, frozenset, dict, type({}.keys()), type({}.values()))
+_EMPTY: Final[tuple[Iterable[Any], ...]] = (
+    [],
+    (),
+    set(),
+    frozenset(),
+    {},
+    {}.keys(),
+    {}.values(),
+    {}.items(),
+)
+COLLECTIONS: Final = frozenset(type(one) for empty in _EMPTY for one in (empty, iter(empty)))
+"""The built-in collections and their iterators."""
 RUN: Final = "RUN"
 CLOSE: Final = "CLOSE"
 TERMINATE: Final = "TERMINATE"
@@ -223,18 +234,24 @@ class Pool(multiprocessing.pool.Pool):
 
     def _map(self, func: Callable[..., T], items: Items, chunksize: int | None) -> list[T]:
         result: PoolResult[list[T]] = self._result(func, None, _ignore)
-        task, feed = self._list_map(func, items, chunksize, result)
+        task, feed = self._list_map(func, items, chunksize, result, is_awaited=True)
         feed()
         return self._await(result, task)
 
     def _list_map(
-        self, func: Callable[..., Any], items: Items, chunksize: int | None, result: PoolResult[Any]
+        self,
+        func: Callable[..., Any],
+        items: Items,
+        chunksize: int | None,
+        result: PoolResult[Any],
+        *,
+        is_awaited: bool = False,
     ) -> tuple[PoolTask, Callable[[], None]]:
         """Prepare a map whose result is one list. Return its task, and the function that starts its calls."""
         # Programs compute their chunk size from the number of items, and so get 0 for none.
         if chunksize is None or not items:
             chunksize = self._backend.default_chunksize(len(items))
-        task, feed = self._prepare(func, items, chunksize, result)
+        task, feed = self._prepare(func, items, chunksize, result, is_awaited=is_awaited)
         task.stops_at_error = not executors.finishes_failed_maps(self.executor)
         return task, feed
 
@@ -244,7 +261,8 @@ class Pool(multiprocessing.pool.Pool):
         results = PoolIterator[T](self._delivery.thread, is_ordered=is_ordered, errors=self._errors)
         # A collection is read at once, so that the files which its items name are checked before any call is
         # paid. Any other iterable may be endless.
-        items = list(zip(iterable)) if type(iterable) in COLLECTIONS else ((item,) for item in iterable)
+        is_collection = type(iterable) in COLLECTIONS or isinstance(iterable, Set)
+        items = list(zip(iterable)) if is_collection else ((item,) for item in iterable)
         task, feed = self._prepare(func, items, 1 if chunksize is None else chunksize, results)
         results.stop = partial(self._delivery.abandon, task)
         self._task_thread.post(feed)
@@ -256,6 +274,8 @@ class Pool(multiprocessing.pool.Pool):
         items: Items | Iterator[tuple[Any, ...]],
         chunksize: int | None,
         receiver: PoolResult[Any] | PoolIterator[Any],
+        *,
+        is_awaited: bool = False,
     ) -> tuple[PoolTask, Callable[[], None]]:
         """Copy a map's function. Return its task, and the function that starts its calls."""
         self._check_running()
@@ -268,8 +288,7 @@ class Pool(multiprocessing.pool.Pool):
             # As an argument, the function is copied together with the others.
             sent = operator.call
             items = [(func, *item) for item in items]
-        source: ReadItems | Iterator[tuple[Any, ...]] = items.copy if isinstance(items, list) else items
-        ready = self._dispatcher.prepare_map(sent, source, chunksize)
+        ready = self._dispatcher.prepare_map(sent, items, chunksize, is_awaited=is_awaited)
         stretches = receiver._stretches if isinstance(receiver, PoolResult) else None
         feeder = MapFeeder(ready, self._dispatcher.calls, stretches, is_chunked=chunksize != 1)
         task = PoolTask(self, function_name(func), receiver, feeder.stop)

@@ -136,7 +136,7 @@ def test_the_script_gets_the_real_names_back(script):
             assert f'File "{__file__}", line' in text
             assert f'File "{helper.__file__}", line 7, in fail\\n    def fail(): raise' in text
         assert run(lab.tables.place) == lab.tables.place()
-        with pytest.warns(FileNotSent, match="'withheld-folder' in place of"):
+        with pytest.raises(FileNotSent, match="'withheld-folder' in place of"):
             run(lab.tables.above)
         with pytest.raises(FileNotSent, match="telling-project/settings.toml"):
             run(looks_beside_its_caller)

@@ -228,7 +228,7 @@ def test_an_absolute_path_has_its_neighbours_its_latest_content_and_a_place_for_
         executor.submit(save, project / "plots/new.txt").result()
         with pytest.raises(FileNotFoundError) as raised:
             executor.submit(lambda one: one.with_name("gone").read_text(), path).result()
-        with pytest.warns(FileNotSent, match="'current-folder' in place of"):
+        with pytest.raises(FileNotSent, match=r"'current-folder' in place of.*allow="):
             executor.submit(lambda one: os.path.split(one.parent)[1], project / "data").result()
     assert raised.value.filename == str(path.with_name("gone"))
     assert Path("out/plots/new.txt").read_text() == "new"

@@ -106,7 +106,7 @@ class Job:
     def map(self, fuels):
         """Run a map whose reader takes each result at once, and stops it at the first error."""
         items = list(zip(fuels))
-        plan = self.backend().plan_map(abs, lambda: items, None)
+        plan = self.backend().plan_map(abs, items, None)
         calls = SimpleNamespace(counter=Mock(), window=call, start_bar=int, name=lambda future, _: future)
         units = MapUnits(calls, "f", plan, SimpleNamespace(unit=lambda *_: None), 0, None, False)
         unread, read = deque(), []

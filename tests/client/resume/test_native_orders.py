@@ -9,6 +9,7 @@ import pytest
 from noria import NativeExecutor, RunChanged
 from noria.jail.protocol.calls import split_input
 from noria.native.local import LocalJob
+from tests.client.resume.test_set_orders import Named, listed
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.long
@@ -104,3 +105,18 @@ def test_prepaid_calls_are_not_paid_again_in_other_chunks(miner):
     with pytest.raises(RunChanged, match="other chunks"):
         run(1)
     assert (run(2), len(miner.kept)) == ([1, 2], 1)
+
+
+def test_a_prepaid_call_that_got_a_set_in_another_order_is_used_only_on_request(miner):
+    def run(*numbers, **options):
+        with NativeExecutor.local(1, resume="run", **options) as executor:
+            executor._backend.calls.run.withdraw = miner.withdrawn.append
+            return executor.submit(listed, set(map(Named, numbers)))
+
+    miner.is_away = True
+    run(0, 8)
+    miner.is_away = False
+    with pytest.raises(RunChanged, match="another order"):
+        run(8, 0)
+    assert [one.number for one in run(8, 0, changed="rerun").result()] == [8, 0]
+    assert len(miner.withdrawn) == 1

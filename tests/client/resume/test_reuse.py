@@ -234,8 +234,13 @@ def test_classes_of_one_name_are_never_confused(make):
             assert list(executor.map(grown, chosen, chunksize=2)) == list(map(grown, chosen))
 
 
-def test_an_item_that_changes_after_its_map_began_is_not_saved(capsys):
-    items = [[n] for n in range(6)]
+class Uncopied(list):
+    def __del__(self):
+        pass
+
+
+def test_an_item_without_a_copy_that_changes_after_its_map_began_is_not_saved(capsys):
+    items = [Uncopied([n]) for n in range(6)]
     with sandbox() as executor:
         executor.submit(sum, range(10**6))
         results = executor.map(sum, items)
@@ -243,7 +248,7 @@ def test_an_item_that_changes_after_its_map_began_is_not_saved(capsys):
         assert list(results)[5] == 99
     assert "1 result could not be saved" in capsys.readouterr().err
     with sandbox() as executor:
-        assert executor.submit(sum, [5]).result() == 5
+        assert executor.submit(sum, Uncopied([5])).result() == 5
 
 
 @both

@@ -137,15 +137,6 @@ def test_a_lookup_with_a_default_finds_what_its_string_names(sandbox, load):
     assert list(sandbox.map(study.call, ["RATE", "ABSENT"])) == [5, 1]
 
 
-def test_a_map_warns_if_the_state_of_its_items_changes(sandbox, load):
-    study = load("RATE = 1\nclass Item:\n def rate(self): return RATE\ndef call(item): return item.rate()")
-    assert list(sandbox.map(study.call, [study.Item(), study.Item()])) == [1, 1]
-    results = sandbox.map(study.call, [study.Item() for _ in range(3)], buffersize=1)
-    study.RATE = 5
-    with pytest.warns(SandboxWarning, match="RATE may have changed while a map"):
-        assert list(results) == [1, 5, 5]
-
-
 @pytest.mark.long
 def test_state_that_is_new_in_each_walk_is_refused(load):
     study = load("""

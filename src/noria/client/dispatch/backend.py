@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -23,8 +23,6 @@ F_co = TypeVar("F_co", bound=Future[Any], covariant=True)
 
 Items: TypeAlias = list[tuple[Any, ...]]
 """The arguments of consecutive calls of a map."""
-ReadItems: TypeAlias = Callable[[], Items]
-"""Returns a map's items, or none if it consumes them lazily. Only the first call runs the iterables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +90,7 @@ class MapPlan:
     last_size
         Without a ``chunksize``: returns the fewest calls for each part of a chunk that has stopped early.
     held
-        Returns the objects that are sent with the function, if the items can refer to them.
+        The ids of the objects that are sent with the function, if the items can refer to them.
     """
 
     start: Callable[[MapUnit], Future[Any]]
@@ -100,7 +98,7 @@ class MapPlan:
     size: Callable[[], int] = lambda: 1
     note: Callable[[int, Any], None] = lambda _calls, _future: None
     last_size: Callable[[], int] = lambda: 1
-    held: Callable[[], list[object]] = list
+    held: Container[int] = ()
 
 
 class ExecutorBackend(Protocol[F_co]):
@@ -146,9 +144,5 @@ class ExecutorBackend(Protocol[F_co]):
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``. `lot` is that of the earlier units which have held the same work."""
 
-    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
-        """Begin a ``map``, and copy its function.
-
-        A generator of items may change the function's state. Results and unit ids thus depend on whether the
-        backend reads the items before it copies the function, or afterwards.
-        """
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+        """Begin a ``map``, and copy its function. A lazy map has no `items` yet."""

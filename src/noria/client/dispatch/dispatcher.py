@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 from typing import Any, Generic, TypeAlias, TypeVar
 
-from noria.client.dispatch.backend import CallPlan, ExecutorBackend, Items, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.backend import CallPlan, ExecutorBackend, Items, MapPlan, MapUnit
 from noria.client.dispatch.labels import call_label, chunk_label, function_name
 from noria.client.dispatch.submissions import Submissions
 from noria.client.dispatch.views import ViewCalls
@@ -137,8 +137,8 @@ class CallDispatcher(Generic[F]):
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
         is_lazy = buffersize is not None
-        items = zip(*iterables, strict=False) if is_lazy else partial(read_all, fn, iterables)
-        ready = self.prepare_map(fn, items, chunksize, copies=self.calls.run is None)
+        items = zip(*iterables, strict=False) if is_lazy else read_all(fn, iterables)
+        ready = self.prepare_map(fn, items, chunksize)
         window = buffersize or ready.window
         start = partial(self.calls.map, ready.start, ready.groups, window, timeout, on_run=self._track_map)
         return start(is_lazy=is_lazy, is_chunked=chunksize != 1)
@@ -146,21 +146,19 @@ class CallDispatcher(Generic[F]):
     def prepare_map(
         self,
         fn: Callable[..., Any],
-        items: ReadItems | Iterator[tuple[Any, ...]],
+        items: Items | Iterator[tuple[Any, ...]],
         chunksize: int | None,
         *,
-        copies: bool = False,
+        is_awaited: bool = False,
     ) -> PreparedMap:
         """Copy a map's function and group its calls, but start none.
 
-        `items` is a function that lists the arguments of all calls, or an iterator that the groups consume.
-        `copies` asks for a copy of the listed items. A resumed map has its own check of them, and its keys
-        must be those of the originals.
+        `items` is a new list of the arguments of all calls, or an iterator that the groups consume.
+        Listed items are copied, unless the map `is_awaited` by its caller, who then cannot change them.
         """
-        read_items: ReadItems = list if isinstance(items, Iterator) else cache(items)
-        plan = self._plan_map(fn, read_items, chunksize)
-        known = copied_items(read_items(), plan.held) if copies else read_items()
-        files = MapFiles(self.files, fn, kind_of(fn), items if isinstance(items, Iterator) else known)
+        known = items if isinstance(items, list) else []
+        plan = self._backend.plan_map(fn, known, chunksize)
+        files = MapFiles(self.files, fn, kind_of(fn), items)
 
         submission = self.calls.next_submission()
         is_lazy = isinstance(items, Iterator)
@@ -168,11 +166,11 @@ class CallDispatcher(Generic[F]):
         units = MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy, output)
         groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
         start, groups = self._route(fn, units, known, groups)
+        # The groups read this list later. Resume keys come from the originals, as those of `submit` do.
+        if not is_awaited:
+            known[:] = copied_items(known, plan.held)
         self.calls.counter.expect(len(known))
         return PreparedMap(start, groups, plan.window, is_lazy)
-
-    def _plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
-        return self._backend.plan_map(fn, read_items, chunksize)
 
     def _route(
         self, fn: Callable[..., Any], units: MapUnits, known: Items, groups: Iterator[Group]

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -130,19 +130,19 @@ class LocalBackend:
 
         return CallPlan(fn, self.sandbox.prepare, start)
 
-    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
         """Begin a ``map``. This backend does not size chunks, so it needs a `chunksize`."""
         assert chunksize is not None
         function = self.sandbox.prepare(fn)
         self._program(function.name, function.runtime)
-        function.begin_map(read_items())
+        held = function.begin_map(items)
 
         def start(unit: MapUnit) -> CallFuture[Any]:
             call = function.chunk(unit.calls, unit.first, chunksize, unit.files.streams)
             label = chunk_label(function.name, unit.calls, unit.first)
             return self.start_call(function, call, unit.files, label=label, is_bounded=True)
 
-        return MapPlan(start, WINDOW_PER_WORKER * self._workers, held=lambda: function.objects)
+        return MapPlan(start, WINDOW_PER_WORKER * self._workers, held=held)
 
     def start_call(
         self,

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -124,18 +124,17 @@ class NetworkBackend:
 
         return CallPlan(fn, self.sandbox.prepare, start)
 
-    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
-        items = read_items()
         function = self.sandbox.prepare(fn)
-        function.begin_map(items)
+        held = function.begin_map(items)
         if function.runtime != STANDARD.runtime:
             self.inputs.require(function.name, function.runtime, function.libraries)
         widen = self._job.thread.map_window
         meter = InputMeter(self._job.thread.count_workers)
         if chunksize is not None:
             start = partial(self._start_fixed, function, chunksize, meter)
-            return MapPlan(start, lambda: meter.window(widen(WINDOW)), held=lambda: function.objects)
+            return MapPlan(start, lambda: meter.window(widen(WINDOW)), held=held)
         sizer = self._sizer(function, items)
         return MapPlan(
             partial(self._start_automatic, function, sizer, meter),
@@ -144,7 +143,7 @@ class NetworkBackend:
             partial(self._note, function.name, sizer),
             # The number of a chunk's parts would depend on the miners' timing, so the lot allows only one.
             lambda: CHUNK_MAX if self._job.thread.is_lot else sizer.last_size(),
-            lambda: function.objects,
+            held,
         )
 
     def _sizer(self, function: PreparedFunction, items: Items) -> ChunkSizer:

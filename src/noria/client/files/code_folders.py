@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.renaming import RENAMED, Renaming
+from noria.primitives.differences import Allowed
 
 PLACEHOLDER: Final = "withheld-folder"
 WITHHELD: Final = f"/{RENAMED}/{PLACEHOLDER}"
@@ -52,9 +53,9 @@ class CodeFolders:
         """Return a text with the real names of the files in it."""
         return self._renaming.original(text)
 
-    def restoring(self, output: bytes) -> AbstractContextManager[None]:
+    def restoring(self, output: bytes, allowed: Allowed) -> AbstractContextManager[None]:
         """Act like `Renaming.restoring`. That slows the decoder, so only for an output that needs it."""
-        return self._renaming.restoring() if PLACEHOLDER.encode() in output else nullcontext()
+        return self._renaming.restoring(allowed) if PLACEHOLDER.encode() in output else nullcontext()
 
 
 SHOWN: Final = CodeFolders()

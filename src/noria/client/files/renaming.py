@@ -12,7 +12,7 @@ from typing import Final
 
 from noria.client.files.errors import FileNotSent
 from noria.functions.results.decoder import strings_through
-from noria.primitives.voice import warn
+from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES
 
@@ -68,10 +68,10 @@ class Renaming:
         return "".join(self._pieces(name, self._pattern())) if self.names else name
 
     @contextmanager
-    def restoring(self) -> Iterator[None]:
+    def restoring(self, allowed: Allowed = NOTHING_ALLOWED) -> Iterator[None]:
         """Give the paths and strings of a result that is decoded meanwhile the script's names.
 
-        Warn if an alias remains, as it does in ``path.parent.name``.
+        Raise `FileNotSent` if an alias remains, as it does in ``path.parent.name``, unless that is allowed.
         """
         if not self.names:
             yield
@@ -96,10 +96,10 @@ class Renaming:
         with strings_through(restore):
             yield
         if left:
-            warn(
+            allowed.check(
+                FileNotSent,
                 f"a result has {left[0]!r} in place of the name of one of your folders, which a path loses "
                 f"in a call: {RELATIVE}",
-                FileNotSent,
             )
 
     def alias_in(self, pieces: Iterable[bytes]) -> str:

@@ -45,7 +45,7 @@ def copied(value: Any, done: dict[int, Any]) -> Any:
     if done.setdefault(id(value), made) is made:
         if kind.__dictoffset__:
             vars(made).update({name: copied(item, done) for name, item in vars(value).items()})
-        for slot in _slots(kind):
+        for slot in slots_of(kind):
             with suppress(AttributeError):
                 slot.__set__(made, copied(slot.__get__(value), done))
     return done[id(value)]
@@ -53,7 +53,7 @@ def copied(value: Any, done: dict[int, Any]) -> Any:
 
 def has_only_attributes(kind: Any) -> bool:
     """Whether `vars` gives the whole state of the instances of a user's class."""
-    return bool(_is_open(kind) and kind.__dictoffset__ and not _slots(kind) and not issubclass(kind, tuple))
+    return bool(_is_open(kind) and kind.__dictoffset__ and not slots_of(kind) and not issubclass(kind, tuple))
 
 
 def _collection(value: Any, done: dict[int, Any]) -> Any:
@@ -81,6 +81,7 @@ def _is_open(kind: Any) -> bool:
 
 
 @lru_cache(maxsize=1024)
-def _slots(kind: Any) -> list[MemberDescriptorType]:
+def slots_of(kind: Any) -> list[MemberDescriptorType]:
+    """Return the slots that a class and its bases declare."""
     members = (member for base in kind.__mro__ if base not in OPEN_BASES for member in vars(base).values())
     return [member for member in members if type(member) is MemberDescriptorType]

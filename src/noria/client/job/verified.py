@@ -191,8 +191,8 @@ class VerifiedJob:
 
 
 LIMIT_NOTICE: Final = (
-    "the program got a higher fuel limit, and with it other random numbers. If it uses them, a second run "
-    "may differ, and long samples are too rare: set fuel_limit or --fuel"
+    "the program got a higher fuel limit, and with it other random numbers. If it uses them, long samples "
+    "are too rare: set fuel_limit or --fuel"
 )
 
 

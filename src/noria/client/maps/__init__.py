@@ -16,8 +16,8 @@ failed map has not delivered.
 An automatic chunk must not change any outcome: each call keeps its own result, exception and traceback, and
 `noria.functions.preludes.groups` keeps calls from changing each other's values. A map copies its function
 once, and `item_globals.py` adds the code and globals that its items lead to, which `item_search.py` finds.
-`item_copies.py` copies the items' own data, if it is plain. `reading.py`, `contents.py` and `late_globals.py`
-warn where the moment of a copy could still change a result.
+`item_copies.py` copies the items themselves. A lazy map takes each item as ``submit`` would, when it consumes
+it. `reading.py` and `contents.py` warn if producing the items changes what the function reads.
 
 The caller's thread starts the first units. Later ones start in the thread that completes an earlier unit, or
 in the reader's thread if the map is lazy. The functions marked `sent_from` run in the sandbox. They are part

@@ -9,27 +9,26 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from types import FunctionType
 from typing import Any, Final
 
 from noria.client.maps.item_search import is_users_code, strings_in, with_new_code
 from noria.functions.capture.dependencies import bind
 from noria.functions.capture.graph import FunctionCapture
-from noria.functions.capture.state.survey import attempt
 from noria.functions.captured import STANDARD, Call, CapturedFunction
 from noria.work.errors import ArchiveTooLarge
 from noria.work.guest.kinds import UnencodableValue
 
-BYTES_MAX: Final = 1 << 20
-"""Every unit decodes all that was added, even if its own items need none of it."""
 NAME_BATCH: Final = 1024
 """So many strings are looked up at once. They fit into `survey.SEARCHED_BYTES`."""
 LABEL: Final = "an item of the map"
 
 
 def with_item_globals(captured: CapturedFunction, items: Sequence[tuple[Any, ...]]) -> CapturedFunction:
-    """Return the function together with what its items lead to, or itself if they lead to nothing."""
+    """Return the function together with what its items lead to, or itself if they lead to nothing.
+
+    It raises the errors of `capture` if these cannot be sent together.
+    """
     calls = [call for item in with_new_code(items) for call in _encoded(captured, item)]
     if captured.computes_names or any(call.computes_names for call in calls):
         strings = strings_in(items)
@@ -48,11 +47,7 @@ def with_item_globals(captured: CapturedFunction, items: Sequence[tuple[Any, ...
                 bind(graph, names, home, name, LABEL)
 
     needs_science = any(call.runtime != STANDARD.runtime for call in calls)
-    with suppress(UnencodableValue, ArchiveTooLarge):
-        return captured.extended(
-            lambda graph: attempt(graph, partial(add, graph), BYTES_MAX), needs_science=needs_science
-        )
-    return captured
+    return captured.extended(add, needs_science=needs_science)
 
 
 def _encoded(captured: CapturedFunction, values: Sequence[object]) -> list[Call]:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Hashable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, count
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.client.survey import is_own_module
+from noria.work.guest.encoder import SCALARS
 
 DEPTH_MAX: Final = 8
-PARTS_MAX: Final = 1 << 20
-"""The search goes no deeper than a level with so many objects."""
+"""Below this level, the search leaves out libraries' objects, which may lead to all of the process."""
 NAME_LENGTH_MAX: Final = 127
 BATCH_ITEMS: Final = 256
 """Searching so many items together costs little more than searching one."""
@@ -47,8 +48,7 @@ def with_new_code(items: Sequence[tuple[Any, ...]]) -> Iterator[tuple[Any, ...]]
 def code_in(items: Sequence[object]) -> list[object]:
     """Return the user's modules and classes among the items' parts, and one function for each definition."""
     found: dict[Hashable, object] = {}
-    # The garbage collector tracks every container that holds code, so the others need no search.
-    for level in _levels(items, only_tracked=True):
+    for level in _levels(items):
         if opaque := _opaque_types(level):
             for one in level:
                 if type(one) in opaque:
@@ -71,18 +71,24 @@ def is_users_code(value: object) -> bool:
     return isinstance(module, str) and (is_own_module(module) or (module == "types" and type(value) is type))
 
 
-def _levels(items: Sequence[object], *, only_tracked: bool = False) -> Iterator[list[Any]]:
+def _levels(items: Sequence[object]) -> Iterator[list[Any]]:
     """Yield the items' parts, level by level, but not the parts of code or modules."""
+    array = getattr(sys.modules.get("numpy"), "ndarray", None)
+    seen: dict[int, Any] = {}
     level: list[Any] = gc.get_referents(*items)
-    for _ in range(DEPTH_MAX):
-        if only_tracked:
-            level = list(filter(gc.is_tracked, level))
+    for depth in count(1):
         yield level
-        if opaque := _opaque_types(level):
-            level = [one for one in level if type(one) not in opaque]
-        if len(level) > PARTS_MAX:
-            break
-        level = gc.get_referents(*dict(zip(map(id, level), level, strict=True)).values())
+        kinds = set(map(type, level)) - SCALARS - _opaque_types(level)
+        if depth >= DEPTH_MAX:
+            kinds = {one for one in kinds if one in (list, tuple, dict, set) or is_users_code(one)}
+        new = {id(one): one for one in level if type(one) in kinds and id(one) not in seen} if kinds else {}
+        if not new:
+            return
+        seen |= new
+        level = gc.get_referents(*new.values())
+        # The garbage collector does not look into arrays.
+        arrays = (one for one in new.values() if type(one) is array and one.dtype == object)
+        level += chain.from_iterable(one.flat for one in arrays)
 
 
 def _opaque_types(level: list[Any]) -> set[type]:

@@ -22,7 +22,7 @@ def read_all(function: Callable[..., Any], iterables: Sequence[Iterable[Any]]) -
     All calls share one copy of the function's state, so none can see it as it was for its own item. The check
     covers the identity of the values that `survey` reaches, and the contents of the function's data. It reads
     them only before the first item and after the last, so its cost does not grow with the number of items.
-    It cannot ask a sender for the code, because most copy the function only after the last item.
+    It cannot ask a sender for the code, because that copies the function only after the last item.
     """
     items = zip(*iterables, strict=False)
     array = getattr(sys.modules.get("numpy"), "ndarray", None)

@@ -11,7 +11,7 @@ from functools import partial
 from itertools import chain, groupby
 from typing import Any, TypeVar, cast
 
-from noria.client.dispatch.backend import ExecutorBackend, Items, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.backend import ExecutorBackend, Items, MapUnit
 from noria.client.dispatch.dispatcher import CallDispatcher, MapUnits, StartGroup
 from noria.client.files.errors import FileChanged
 from noria.client.files.unit_files import UnitFiles
@@ -113,11 +113,6 @@ class ResumingDispatcher(CallDispatcher[F]):
 
         return self._follow(replace(plan, start=start), arguments)
 
-    def _plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
-        # A generator must not change the function between the backend's copy and the fingerprint.
-        read_items()
-        return super()._plan_map(fn, read_items, chunksize)
-
     def _route(
         self, fn: Callable[..., Any], units: MapUnits, known: Items, groups: Iterator[Group]
     ) -> tuple[StartGroup, Iterator[Group]]:
@@ -163,6 +158,7 @@ class ResumedMap:
         """By position: the calls that have not started."""
         self._neighbours: defaultdict[int, dict[int, Sequence[object]]] = defaultdict(dict)
         """For each stored unit, the arguments of its calls. Decoding it may need their classes."""
+        self._originals = known.copy()
         self._look_up(0, known)
         function.reader.freeze()
 
@@ -233,18 +229,22 @@ class ResumedMap:
         chunksize = self._units.chunksize
         shape: Shape = "some" if chunksize is None else "one" if chunksize == 1 else "each"
         values = list(chain.from_iterable(unit.calls))
-        is_unchanged = partial(self._is_unchanged, calls, unit.calls)
+        is_unchanged = partial(self._is_unchanged, calls, unit.calls, unit.first)
         ResultRecord(self._run, self._function.reader, calls, shape, values, is_unchanged).attach(unit.files)
         return self._units.plan.start(unit)
 
-    def _is_unchanged(self, calls: list[KeyedCall], items: Items) -> bool:
-        """Check the items again, because a unit is encoded long after ``map`` has returned."""
+    def _is_unchanged(self, calls: list[KeyedCall], items: Items, first: int) -> bool:
+        """Check the items again, because a map has no copy of some. A copy's pickle may differ by itself."""
         identity = self._function.identity
         with self._lock:
             identity.refresh()
             return all(call.arguments for call in calls) and all(
-                _is_scalar(item) or identity.call(item, {}) == (call.arguments, call.fingerprint)
-                for call, item in zip(calls, items, strict=True)
+                _is_scalar(item)
+                or any(
+                    identity.call(one, {}) == (call.arguments, call.fingerprint)
+                    for one in (item, *self._originals[position : position + 1])
+                )
+                for position, (call, item) in enumerate(zip(calls, items, strict=True), first)
             )
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from noria.client.diagnostics import Diagnostics
 from noria.client.resume.symbols import DUPLICATE_MARK, Code, SymbolTable, by_name
 from noria.client.resume.tier import DecodedResult, Encode, ResumeTier
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -24,6 +25,7 @@ class StoredResultDecoder:
         self.tier = tier
         self.name = name
         self._fn = fn
+        self._filters = Diagnostics.of_script().filters
         self._bare: dict[str, tuple[Any, Code]] = {}
         self._encode: Encode | None = None
         self._unchanged: list[object] = []
@@ -44,7 +46,7 @@ class StoredResultDecoder:
             known = by_name(self._present(values, symbols.runtime)[1].values())
         names = {id(one): name for name, one in known.items()}
         labels = {label: names.get(id(one), "") for label, one in code.items()}
-        return msgspec.structs.replace(symbols, names=labels)
+        return msgspec.structs.replace(symbols, names=labels, filters=self._filters)
 
     def decode(
         self,
@@ -74,11 +76,12 @@ class StoredResultDecoder:
 
     def changes(self, symbols: SymbolTable, result: VerifiedResult, values: Sequence[object]) -> list[str]:
         """Return the `SymbolTable.changes` since a stored unit."""
-        compared = symbols.zone, symbols.contents, symbols.optional, bool(result.replicas)
+        compared = symbols.zone, symbols.contents, symbols.optional, symbols.filters, bool(result.replicas)
         if compared in self._unchanged:
             return []
         sent, _ = self._present(values, symbols.runtime)
-        if not (changes := symbols.changes(self.tier.symbols(sent), is_on_miners=bool(result.replicas))):
+        present = msgspec.structs.replace(self.tier.symbols(sent), filters=self._filters)
+        if not (changes := symbols.changes(present, is_on_miners=bool(result.replicas))):
             self._unchanged.append(compared)
         return changes
 

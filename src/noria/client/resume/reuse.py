@@ -13,7 +13,7 @@ from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.output import saved_names
 from noria.client.files.places import saved_paths, versions_in
 from noria.client.files.report import UNOBSERVED, FileReport
-from noria.client.random_streams import RepeatedRandomNumbers
+from noria.client.random_streams import RandomStreams, RepeatedRandomNumbers
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.edits import EditHistory
 from noria.client.resume.errors import RunChanged
@@ -25,7 +25,7 @@ from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
 from noria.client.resume.tier import ObservedProject
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.primitives.differences import is_unallowed
+from noria.primitives.differences import Allowed, is_unallowed
 from noria.work.errors import MalformedResult
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import ChunkUnavailable
@@ -98,7 +98,8 @@ class StoredValues:
         edits: EditHistory | None,
         report: ReuseReport,
         changed: Changed,
-        check_draw: Callable[[str, object, str, str], None],
+        streams: RandomStreams,
+        allowed: Allowed,
     ) -> None:
         self.project: ObservedProject | None = None
         self._verdict: tuple[object, dict[str, Path] | None] = None, None
@@ -110,7 +111,8 @@ class StoredValues:
         self._edits = edits
         self._report = report
         self._changed = changed
-        self._check_draw = check_draw
+        self._streams = streams
+        self._allowed = allowed
         self._lock = threading.RLock()
         self._open: OrderedDict[int, _DecodedUnit] = OrderedDict()
         self._open_bytes = 0
@@ -139,8 +141,13 @@ class StoredValues:
         is_kept = row.fingerprint != call.fingerprint.digest
         with self._lock:
             unit = self._rejections.get(row.result) or self._pop(row.result)
-            with call.renaming.restoring():
-                unit = unit or self._decode(reader, row.result, neighbours, review, is_kept=is_kept)
+            try:
+                with call.renaming.restoring(self._allowed):
+                    unit = unit or self._decode(reader, row.result, neighbours, review, is_kept=is_kept)
+            except Warning as error:
+                if not is_unallowed(error):
+                    raise
+                unit = _ReuseRejection(UNALLOWED)
             if isinstance(unit, _ReuseRejection):
                 self._rejections[row.result] = unit
                 return self._refuse(unit.reason)
@@ -160,7 +167,7 @@ class StoredValues:
         try:
             # Otherwise each run would accept one more call with the same numbers.
             for number, draw in enumerate(unit.draws):
-                self._check_draw(reader.name, (row.result, number), *draw)
+                self._streams.check_draw(self._allowed, reader.name, (row.result, number), *draw)
         except RepeatedRandomNumbers:
             return self._refuse(UNALLOWED)
         self._report.add_reused(is_kept=is_kept or unit.has_changes)
@@ -271,10 +278,6 @@ class StoredValues:
             return _ReuseRejection(UNKNOWN_CODE)
         except ChunkUnavailable:
             return _ReuseRejection(DAMAGED)
-        except Warning as error:
-            if not is_unallowed(error):
-                raise
-            return _ReuseRejection(UNALLOWED)
         values = values_of(finished.shape, decoded.value, len(finished.calls))
         return _DecodedUnit(
             finished,

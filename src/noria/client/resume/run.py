@@ -13,7 +13,6 @@ import weakref
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -121,9 +120,16 @@ class ResumeSession:
             else None
         )
         self.lookups = files.lookups
-        check_draw = partial(streams.check_draw, files.allowed)
         self.values = StoredValues(
-            self.tables, self.checks, self.outputs, writer, self.edits, self.report, changed, check_draw
+            self.tables,
+            self.checks,
+            self.outputs,
+            writer,
+            self.edits,
+            self.report,
+            changed,
+            streams,
+            files.allowed,
         )
         self.withdraw: Callable[[bytes], object] | None = None
         self.view: Callable[[], JobView | None] = lambda: None

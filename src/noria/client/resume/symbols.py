@@ -13,6 +13,8 @@ from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from noria.client.diagnostics import Filter
+
 Code: TypeAlias = Mapping[str, object]
 """The functions and classes of a unit, by their labels."""
 
@@ -51,6 +53,8 @@ class SymbolTable(msgspec.Struct, frozen=True):
 
     One of the form ``kind:content`` is compared only with those of its kind.
     """
+    filters: tuple[Filter, ...] | None = None
+    """The script's warning filters; None in the folders of releases that did not record them."""
 
     def changes(self, present: SymbolTable, *, is_on_miners: bool) -> list[str]:
         """Name what no fingerprint covers, but is known to differ in the `present` call."""
@@ -60,6 +64,8 @@ class SymbolTable(msgspec.Struct, frozen=True):
         ]
         if self.zone != present.zone:
             found.append(f"the time zone, from {self.zone or 'UTC'} to {present.zone or 'UTC'}")
+        if self.filters is not None and _are_stricter(present.filters or (), self.filters):
+            found.append("the warning filters")
         # This machine's jail has all packages, whatever the script imports.
         for name, is_installed in present.optional.items() if is_on_miners else ():
             if self.optional.get(name, is_installed) != is_installed:
@@ -87,6 +93,13 @@ class SymbolTable(msgspec.Struct, frozen=True):
             for label, name in self.names.items()
             if name in known and (trusts_order or DUPLICATE_MARK not in name)
         }
+
+
+def _are_stricter(present: tuple[Filter, ...], stored: tuple[Filter, ...]) -> bool:
+    """Return whether a warning might now end a call that has succeeded under the `stored` filters."""
+    errors = {one for one in present if one[0] == "error"}
+    ignored = {one for one in stored if one[0] == "ignore"}
+    return bool(errors) and not (errors.issubset(stored) and ignored.issubset(present))
 
 
 def _by_members(sets: Iterable[SetOrder]) -> dict[bytes, list[bytes]]:

@@ -36,6 +36,7 @@ class Aliases:
     def __init__(self) -> None:
         self._paths: dict[int, ObjectPath] = {}
         self._states: dict[int, tuple[object, ...]] = {}
+        self._is_pinned = False
 
     def index(self, graph: FunctionCapture) -> None:
         """Record paths after the walk of a function.
@@ -67,10 +68,15 @@ class Aliases:
         if len(pathless) <= OWN_STEPS_MAX:
             graph.seen.again.update(pathless)
 
+    def pin(self) -> list[int]:
+        """Return the ids of the indexed instances, and ignore later assignments to their attributes."""
+        self._is_pinned = True
+        return list(self._states)
+
     def __contains__(self, value: object) -> bool:
         """Whether `value` is an indexed instance whose attributes have not been reassigned since."""
         before = self._states.get(id(value))
-        return before is not None and [*map(id, before)] == [*map(id, _state(value))]
+        return before is not None and (self._is_pinned or [*map(id, before)] == [*map(id, _state(value))])
 
     def visit(self, graph: FunctionCapture, value: object, needed_by: str) -> int:
         """Add the steps that find an indexed instance, and return the last step's number."""

@@ -85,9 +85,7 @@ class ResumedUnit:
             seed = history.seed_for(seed, began, is_prepaid=self.is_prepaid)
         continued = {call.earlier.seed for call in record.calls if call.earlier is not None}
         if has_checkpoint or self.is_prepaid:
-            continued = {
-                each for each in continued if self._may_continue(each, has_checkpoint=has_checkpoint)
-            }
+            continued = set(filter(self._may_continue, continued))
         while run.tables.is_mixed(seed) and seed not in continued:
             seed = blake3(seed)  # A fresh start must not find the other version's checkpoint or result.
         self._is_kept |= run.tables.is_mixed(seed)
@@ -152,12 +150,6 @@ class ResumedUnit:
             raise ResumeError(f"{self._run.folder.path} has lost the order of a result: run the script again")
         if symbols == self._record.symbols:
             return usual()
-        if symbols.is_reordered(self._record.symbols):
-            warn(
-                f"a prepaid call of {self._reader.name} has got a set in another order than it has now: run "
-                "the script again to replace its result",
-                RuntimeWarning,
-            )
         self._record.symbols = symbols
         decoded = self._reader.decode(symbols, result, self._values, is_kept=self._is_kept, is_whole=True)
         return cast("T", decoded.value)
@@ -205,7 +197,7 @@ class ResumedUnit:
             return call
         return replace(call, fingerprint=self._run.tables.fingerprint(row.fingerprint))
 
-    def _may_continue(self, seed: bytes, *, has_checkpoint: bool) -> bool:
+    def _may_continue(self, seed: bytes) -> bool:
         """Look for changes beyond the fingerprint. A checkpoint may even hold a position in a set."""
         run = self._run
         present = self._record.symbols
@@ -215,7 +207,7 @@ class ResumedUnit:
             f"is from before a change to {each}"
             for each in begun.changes(present, is_on_miners=self.is_prepaid)
         ]
-        if has_checkpoint and begun.is_reordered(present):
+        if begun.is_reordered(present):
             changes.append("got a set in another order")
         if not changes:
             return True
