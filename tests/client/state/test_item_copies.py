@@ -77,6 +77,13 @@ def test_only_an_item_that_has_no_safe_copy_stays_as_it_is(load):
     assert (kept is items[0], rates is study.RATES, others) == (True, False, constants)
 
 
+def test_a_set_of_strings_keeps_its_order():
+    sets = [set(map(str, range(size))) for size in range(2, 200)]
+    copies = [copy for (copy,) in copied_items(list(zip(sets)), ())]
+    assert list(map(list, copies)) == list(map(list, sets))
+    assert copies[0] is not sets[0]
+
+
 ARRAYS = {
     "rows": list,
     "columns": lambda data: list(data.T),

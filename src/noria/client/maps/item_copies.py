@@ -41,6 +41,7 @@ from noria.client.graph.values import slots_of
 from noria.client.survey import is_own
 from noria.functions.capture.large.stored import ValueNotStored
 from noria.functions.capture.pickled import Pickled
+from noria.work.carried.set_guest import has_order
 from noria.work.guest.encoder import SCALARS
 from noria.work.science_forms import shared_form
 
@@ -106,6 +107,9 @@ class _Copier:
     def _new(self, value: Any) -> Any:
         kind: Any = type(value)
         np: Any = sys.modules.get("numpy")
+        if kind in (set, frozenset) and has_order(value):
+            # A call gets the order of such a set, which no copy of a large one can promise.
+            return next((one for one in (value.copy(), kind(iter(value))) if list(one) == list(value)), value)
         if kind in PLAIN_BASES:
             return value if kind is object else self._plain(value, kind)
         if np and kind is np.ndarray:
