@@ -72,10 +72,10 @@ def copied_items(items: list[tuple[Any, ...]], held: Container[int]) -> list[tup
     if SCALARS.issuperset(map(type, chain.from_iterable(items))):
         return items
     with closing(_ArrayCopier()) as arrays:
-        return list(map(_Copier(held, arrays).item, items))
+        return list(map(_ItemCopier(held, arrays).item, items))
 
 
-class _Copier:
+class _ItemCopier:
     def __init__(self, held: Container[int], arrays: _ArrayCopier) -> None:
         self._held = held
         self._copies: dict[int, Any] = {}
