@@ -18,6 +18,7 @@ from noria.functions.capture.origins import SCIENCE_RUNTIME, ImportNotSent
 from noria.functions.capture.scripts import Script, helper_steps
 from noria.functions.preludes import gaps
 from noria.functions.preludes.bytecode import call_steps, executing, installing, module_steps
+from noria.functions.preludes.observers import corrections_for
 from noria.functions.results.gaps import NATIVE, is_here
 from noria.functions.results.misses import DREW
 from noria.functions.results.notices import MISSED, SandboxWarning, judge_notice
@@ -28,6 +29,7 @@ from noria.work.guest.container import FUNCTION_TAG, Step, parse_part, split
 HOME: Final = "noria_script_watch"
 HELPERS: Final = "noria_calls"
 GENERATORS: Final = "noria_generator_guest"
+LIBRARIES: Final = "noria_library_guest"
 READS_VARIABLES: Final = re.compile(r"\b(environb?|getenvb?|expandvars|getuser)\b")
 COMPUTES_IMPORTS: Final = re.compile(r"\b(import_module|__import__)\b")
 THROUGH_NATIVE: Final = "call the function through noria.NativeExecutor"
@@ -54,7 +56,10 @@ class ScriptObserver:
         texts = [text for _, text in script.sources.values()]
         self._subjects = gaps.subjects_in([(file, 1, text) for file, text in script.sources.values()])
         self._subjects |= {"errors", "files"} if script.bundle else set()
-        if script.runtime != SCIENCE_RUNTIME:
+        self._corrections: list[str] = []
+        if script.runtime == SCIENCE_RUNTIME:
+            self._corrections = sorted(corrections_for(script.versions(), "".join(texts).encode()))
+        else:
             self._subjects -= {"ties"}
         lacking = script.lacking_imports()
         self._placeholders = frozenset() if ImportNotSent.__name__ in allowed else lacking & script.optional
@@ -80,7 +85,7 @@ class ScriptObserver:
 
     def observed(self, data: bytes) -> bytes:
         """Return a unit's input with the observers, or raise `ArchiveTooLarge`."""
-        if not (self._subjects or self._helpers or self._script.may_seed):
+        if not (self._subjects or self._helpers or self._corrections or self._script.may_seed):
             return data
         function, arguments = split(data)
         first = len(parse_part(function, FUNCTION_TAG)[0])
@@ -92,6 +97,9 @@ class ScriptObserver:
             steps += module_steps(first, GENERATORS, executing(GENERATORS, "generator_guest"))
         if self._script.may_seed or self._helpers or self._subjects - {"files", "prints"}:
             steps += module_steps(first + len(steps), HOME, installing(HOME, "script_watch_guest"))
+        if self._corrections:
+            steps += module_steps(first + len(steps), LIBRARIES, executing(LIBRARIES, "library_guest"))
+            steps += call_steps(first + len(steps), LIBRARIES, "correct", self._corrections)
         if state_guest.report in self._helpers:
             steps += module_steps(first + len(steps), HELPERS, executing(HELPERS, "state_guest"))
         for helper, arguments in self._helpers.items():

@@ -4,6 +4,7 @@ import importlib
 import re
 import sys
 import warnings
+from datetime import datetime
 from importlib import metadata
 from types import SimpleNamespace
 
@@ -11,11 +12,16 @@ import joblib
 import numpy as np
 import pandas as pd
 import pytest
+from dateutil import tz
+from numpy.linalg import eig
 from packaging.specifiers import SpecifierSet
+from scipy import stats
 
 from noria import LibraryVersionDiffers, LocalExecutor
 from noria.batch.folder import UnitFolder
+from noria.batch.map import ScriptMap, run_map
 from noria.batch.script import decode_outcome
+from noria.batch.units import UnitLimits
 from noria.client.calls import PreparedFunction
 from noria.client.maps.chunks import CALL_SOME
 from noria.client.runtime_choice import RuntimeChoice
@@ -30,7 +36,8 @@ from noria.functions.captured import capture
 from noria.functions.results.decode import decode_result
 from noria.oracle.computations.authoring import function_source
 from noria.primitives.differences import Allowed
-from noria.work.carried import checks_guest
+from noria.primitives.errors import OperationError
+from noria.work.carried import checks_guest, library_guest
 from noria.work.frequency_names import with_present_name
 from noria.work.guest.container import Raised, pack_raised
 from noria.work.guest.encoder import encode
@@ -79,16 +86,90 @@ def test_only_versions_that_are_known_to_be_alike_stay_quiet(monkeypatch, module
     assert versions.version_pair(module).is_alike == is_quiet
 
 
-@pytest.mark.parametrize(
-    "function", [lambda: pd.Series([1]).skew(), lambda: pd.Series([1]).groupby([0]).idxmax(skipna=False)]
-)
-def test_a_near_release_warns_of_known_changes_and_is_otherwise_named_at_the_end(monkeypatch, function):
+def test_a_near_release_is_named_at_the_end_and_warns_only_where_nothing_observes(monkeypatch):
     monkeypatch.setattr(pd, "__version__", "3.1.2")
     choice = RuntimeChoice(None, ())
-    PreparedFunction(lambda: pd.Series([1]).sum(), choice).call(())
+    PreparedFunction(lambda: pd.Series([1]).skew(), choice).call(())
     assert "pandas 3.1.2" in choice.versions.lines()[0]
-    with pytest.warns(LibraryVersionDiffers, match=r"pip install pandas==3\.0\.6"):
-        PreparedFunction(function, choice).call(())
+    assert doubts_before_asking(f"{SCRIPT}    weight = 1".encode(), []) == []
+    assert "pip install pandas==3.0.6" in doubts_before_asking(f"{SCRIPT}    data.skew()".encode(), [])[0]
+
+
+RIGHT = """
+    eig([[2.0, 1], [1, 2]]).eigenvectors.round(9); np.linalg.eigvals([[2.0, 1], [1, 2]]); np.roots([1, -3, 2])
+    np.linalg.eigvals([[0.0, 1], [-1, 0]]); np.linalg.eigvals(np.eye(2, dtype=complex))
+    rng.binomial(1000, 0.5, 50_000); rng.binomial([0, 9, 1000, 1000], [0.5, 0.5, 0.9, 0], (20_000, 4))
+    rng.binomial(1000, 1); rng.binomial(9, 0.5); rng.binomial([1000, 0], 0.2); rng.binomial(10**12, 0.3, 9)
+    stats.binom.rvs(1000, 0.5, size=9, random_state=rng); rng.multinomial(1000, [0.2, 0.3, 0.5], 20_000)
+    stats.rankdata([3, 1, 1], "min"); stats.rankdata(np.float32([3, 1, 1])); stats.spearmanr(x, x).statistic
+    stats.multinomial.pmf([1, 2], 3, [0.5, 0.5]).round(9); stats.contingency.crosstab([1, 2], [1, 1]).count
+    x.skew(); x.to_frame().kurtosis().round(9); x.groupby([0] * 5).agg("skew"); x.rolling(4).skew().round(9)
+    x[:0].astype("Float64").skew(); pd.DataFrame({"k": 0, "v": x}).groupby("k", as_index=False).skew()
+    x.astype("Int64").groupby([0, 0, 0, 1, 1]).skew().isna()
+    pd.DataFrame({"k": "a", "v": x}).skew(numeric_only=True)
+    x.to_frame().skew(axis=None); x.groupby([0] * 5).rolling(3).skew().round(9)
+    x.groupby([0] * 5).transform("skew")
+    x.groupby([0] * 5).idxmax(); x.sum(skipna=False); pd.infer_freq(pd.date_range("2020", periods=4))
+    pd.date_range("2020", periods=3, freq="QS").to_period().astype(str); offset(2020)
+    np.array(["today", "2020-01-01"], "M8[D]"); np.busday_count("2020-01-01", "today"); np.array(["today"])
+"""
+DIFFERENT = """
+    (x * 0).skew(); (x * 0).to_frame().kurt(); (x * 0).groupby([0] * 5).skew(); (x * 0).rolling(4).kurt()
+    x.groupby([0] * 5).idxmax(skipna=False); pd.infer_freq(pd.date_range("2020", periods=4, freq="QS"))
+    pd.date_range("2020", periods=3, freq="YS-JUL").to_period(); stats.multinomial.pmf([1, 2], 3, [0.3, 0.3])
+    stats.contingency.crosstab([1], [1], sparse=True).count.nnz; rng.multinomial([99, 9], [0.5, 0.5])
+    offset(2050)
+"""
+
+
+def evaluated(text):
+    names = {"np": np, "pd": pd, "stats": stats, "eig": eig, "x": pd.Series([1.0, 2, 3, 4, 5])}
+    names["offset"] = lambda year: str(datetime(year, 7, 1, tzinfo=tz.gettz("Europe/Paris")))
+    names["rng"] = np.random.default_rng(1)
+    with warnings.catch_warnings(action="ignore"):
+        found = np.asarray(eval(text, names))
+    return found.dtype.str, found.tobytes() if found.dtype != object else str(found), names["rng"].random()
+
+
+def expressions(text):
+    return re.split(r"; |\n +", text.strip())
+
+
+@pytest.mark.science
+def test_a_known_change_is_corrected_or_fails_only_the_calls_that_it_affects(science):
+    pairs = compare_versions(["pandas", "scipy"])
+    if len(versions.changes_in(pairs, (RIGHT + DIFFERENT + "gettz").encode())) < len(
+        library_guest.CORRECTIONS
+    ):
+        pytest.skip("this machine has other releases than those whose changes are known")
+    with LocalExecutor(1, runtime=science) as executor:
+        found = executor.submit(lambda texts: list(map(evaluated, texts)), expressions(RIGHT)).result()
+        assert [
+            text for text, one in zip(expressions(RIGHT), found, strict=True) if one != evaluated(text)
+        ] == []
+        errors = {text: executor.submit(evaluated, text).exception() for text in expressions(DIFFERENT)}
+    assert {text: one for text, one in errors.items() if type(one) is not LibraryVersionDiffers} == {}
+    with LocalExecutor(1, runtime=science, allow=[LibraryVersionDiffers]) as executor:
+        assert executor.submit(lambda: pd.Series([1, 1, 1]).skew()).result() == 0
+
+
+@pytest.mark.science
+def test_a_script_gets_the_corrections_too(science, tmp_path, monkeypatch):
+    monkeypatch.setattr(np, "__version__", "2.4.0")
+    monkeypatch.setattr(pd, "__version__", "3.1.0")
+    script = tmp_path / "job.py"
+    script.write_text(
+        "import numpy, pandas\ndef main(last):\n"
+        "    skew = pandas.Series([1, last, 2 * last - 1]).skew()\n"
+        "    return str(numpy.linalg.eigvals([[1.0]]).dtype), float(skew)"
+    )
+    (lines := tmp_path / "lines").write_text("2\n1\n")
+    records = []
+    request = ScriptMap(script, lines, records.append)
+    with pytest.raises(OperationError, match="1 of 2 lines failed"):
+        run_map(request, UnitFolder(script=script), UnitLimits(10**10, 60), 1)
+    assert records[0]["result"] == ["float64", 0]
+    assert "--allow LibraryVersionDiffers" in str(records[1]["error"])
 
 
 def test_a_pickled_file_may_hold_a_table(old_pandas):
@@ -155,7 +236,7 @@ def test_the_imports_of_a_named_package_count(old_pandas, tmp_path, monkeypatch)
 
 
 def test_libraries_that_only_draw_count_for_code_that_draws(monkeypatch):
-    monkeypatch.setattr(versions, "_pair_for", lambda module, _: module)
+    monkeypatch.setattr(versions, "version_pair", lambda module: module)
     for module in versions.PLOTTING:
         monkeypatch.delitem(sys.modules, module, raising=False)
 

@@ -11,7 +11,7 @@ from noria.datasets.trials.readings import describe_rewriting, find_doubts
 from noria.datasets.trials.runs import TrialRunner
 from noria.datasets.trials.spellings import ArgumentSpelling
 from noria.functions.capture.analysis.warnings import SEEDERS, callee, name_of
-from noria.functions.capture.versions import compare_sources, version_warnings
+from noria.functions.capture.versions import compare_unobserved, version_warnings
 from noria.primitives.decoding import decode_text
 from noria.primitives.syntax import parse_quietly
 
@@ -33,7 +33,7 @@ def doubts_before_asking(script: bytes, texts: Iterable[str]) -> list[str]:
 
 def version_doubts(script: bytes) -> list[str]:
     """Name the researcher's libraries that differ from the sandbox's. An owner's have no part in a result."""
-    return version_warnings(compare_sources([decode_text(script, is_lossy=True)]))
+    return version_warnings(compare_unobserved(decode_text(script, is_lossy=True)))
 
 
 def doubts_after_trying(trials: TrialRunner, texts: Iterable[str]) -> list[str]:

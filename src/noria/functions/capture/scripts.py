@@ -162,9 +162,10 @@ class Script:
         compiled = self._part(sources, name, allows_nan, is_compiled=True)
         draws = any(may_draw(text.encode(errors="replace")) for _, text in self.sources.values())
         keys = KeyWriter(part) if draws or self.bundle else None
-        return ScriptFunction(name, part, self.runtime, keys, compiled, self._versions(), self.libraries)
+        return ScriptFunction(name, part, self.runtime, keys, compiled, self.versions(), self.libraries)
 
-    def _versions(self) -> frozenset[VersionPair]:
+    def versions(self) -> frozenset[VersionPair]:
+        """Return its libraries that have another version in the sandbox."""
         if self.runtime != SCIENCE_RUNTIME:
             return frozenset()
         return compare_sources((text for _, text in self.sources.values()), self.sources)

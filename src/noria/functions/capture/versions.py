@@ -18,6 +18,7 @@ from typing import Final
 
 from noria.functions.capture.origins import science_packages
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
+from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.voice import warn
 
@@ -32,13 +33,13 @@ ALIKE: Final = {
 
 Any other minor release counts as different, because these libraries change defaults in minor releases.
 """
-CHANGED: Final[dict[tuple[str, tuple[int, ...]], set[str]]] = {
-    ("numpy", (2, 4)): {"binomial", "binom", "multinomial", "eig", "eigvals"},
-    ("pandas", (3, 1)): {"skew", "kurt", "kurtosis", "skipna", "infer_freq", "period_range", "to_period"},
-    ("scipy", (1, 17)): {"multinomial", "rankdata", "contingency"},
-    ("dateutil", (4, 0)): {"gettz"},
+CHANGED: Final[dict[tuple[str, tuple[int, ...]], tuple[str, ...]]] = {
+    ("numpy", (2, 4)): ("binom", "eig", "multinomial"),
+    ("pandas", (3, 1)): ("infer_freq", "kurt", "skew", "skipna", "to_period"),
+    ("scipy", (1, 17)): ("crosstab", "multinomial", "rankdata"),
+    ("python-dateutil", (4, 0)): ("gettz",),
 }
-"""The names with which those releases have given other results. Code that uses one gets the warning.
+"""The functions that give other results in those releases. `library_guest` corrects or observes them.
 
 No such list is complete, so a job's closing lines name these releases in any case.
 """
@@ -102,7 +103,7 @@ NATIVE_SCRIPTS: Final = "call the function through noria.NativeExecutor, which r
 IMPORT_LINE: Final = re.compile(rb"^[ \t]*(?:from (\w+)|import ([\w., ]+))", re.MULTILINE)
 
 
-class LibraryVersionDiffers(UserWarning):
+class LibraryVersionDiffers(Error, UserWarning):
     """The sandbox has another version of a library than this machine, so a call's result may differ."""
 
 
@@ -137,7 +138,7 @@ def compare_versions(
         used.extend(one for one in USES.get(module, ()) if one not in used)
     if "matplotlib" in used and ("contourpy" in sys.modules or any(map(CONTOURS.search, names))):
         used.append("contourpy")
-    pairs = (_pair_for(module, names) for module in used if module in PRELOADED or module not in sent)
+    pairs = (version_pair(module) for module in used if module in PRELOADED or module not in sent)
     return frozenset(filter(None, pairs))
 
 
@@ -158,18 +159,28 @@ def compare_sources(texts: Iterable[str], sent: Collection[str] = ()) -> frozens
     return compare_versions(modules, sent, words_in(" ".join(texts)))
 
 
+def compare_unobserved(text: str) -> frozenset[VersionPair]:
+    """Return `compare_sources` for a record, which carries no observers, so a changed function must warn."""
+    words = " ".join(words_in(text)).encode()
+    return frozenset(
+        replace(pair, is_alike=False, requirement=f"{pair.name}=={pair.sandbox}")
+        if changes_in([pair], words)
+        else pair
+        for pair in compare_sources([text])
+    )
+
+
 @lru_cache(maxsize=16)
 def words_in(code: str) -> frozenset[str]:
     """Return the names, keywords and words of strings in source. Each call of a function asks again."""
     return frozenset(re.findall(r"\w+", re.sub(r"(?<!\S)#.*", "", code)))
 
 
-def _pair_for(module: str, names: Collection[str]) -> VersionPair | None:
-    if (pair := version_pair(module)) is None:
-        return None
-    if any(name in names for name in CHANGED.get((module, _numbers(pair.local)[:2]), ())):
-        return replace(pair, is_alike=False, requirement=f"{pair.name}=={pair.sandbox}")
-    return pair
+def changes_in(pairs: Iterable[VersionPair], code: bytes) -> set[str]:
+    """Return the library and the word for each changed function that this code may call."""
+    known = ((pair.name, CHANGED.get((pair.name, _numbers(pair.local)[:2]), ())) for pair in pairs)
+    found = ((name, word) for name, words in known for word in words if word.encode() in code)
+    return {f"{name} {word}" for name, word in found if re.search(b"(?<![a-z])" + word.encode(), code)}
 
 
 def version_pair(module: str) -> VersionPair | None:

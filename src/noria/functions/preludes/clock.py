@@ -49,7 +49,7 @@ TIMELESS: Final = frozenset(
 )
 """These modules put no date into a result unless they are asked for it. Any other may, as `zipfile` does.
 
-Their calls are spared the clock, which would multiply a short call's fuel and make its unit's id vary.
+Their calls are spared the clock, which would add half to a short call's fuel and make its unit's id vary.
 """
 CLOCK_FUEL: Final = 2 * 10**7
 """Covers the guest. An oracle's function gets it beside its limit, because a published limit cannot grow."""

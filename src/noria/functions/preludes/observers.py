@@ -6,6 +6,7 @@ its identity in a resume folder. The order of a set of strings varies by process
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
@@ -13,15 +14,19 @@ from typing import Final, NamedTuple
 from noria.functions.capture import archive
 from noria.functions.capture.analysis.edits import ERRNO
 from noria.functions.capture.state.sent_globals import SentOrder
+from noria.functions.capture.versions import VersionPair, changes_in
 from noria.functions.captured import STANDARD, Call
 from noria.functions.preludes import gaps
 from noria.functions.preludes.bytecode import call_steps, executing, module_steps
+from noria.functions.preludes.patch_code import packed_modules
 from noria.work.guest.container import Step
 from noria.work.science_guest import layout
 
 DIAGNOSTICS: Final = "noria_diagnostics"
 FLOAT_CHECKS: Final = ("errstate", "seterr", "simplefilter", "filterwarnings", "catch_warnings")
 """The words that bring `float_guest`. Without it, any check of floats fails its call."""
+TODAY: Final = re.compile(rb"(?i)['\"\x05]today|['\"]now['\"]|s\x03now")
+"""The texts that NumPy takes for the present, in source or as encoded values."""
 
 
 class _Observation(NamedTuple):
@@ -36,6 +41,7 @@ class _Observation(NamedTuple):
     given: tuple[object, ...]
     reads_errors: bool
     checks_floats: bool
+    corrections: tuple[str, ...]
 
 
 def observed(
@@ -63,6 +69,7 @@ def observed(
         given,
         ERRNO in words,
         checks_floats,
+        _corrections_of(call),
     )
     if not any(wanted):
         return call
@@ -82,6 +89,23 @@ def observed(
     return replace(call, pieces=pieces)
 
 
+def corrections_for(versions: frozenset[VersionPair], code: bytes) -> frozenset[str]:
+    """Return the corrections of `library_guest` that scientific code may need. Each costs some fuel."""
+    code = code.replace(packed_modules(), b"")
+    return frozenset(changes_in(versions, code) | ({"today"} if TODAY.search(code) else set()))
+
+
+def _corrections_of(call: Call) -> tuple[str, ...]:
+    if call.runtime == STANDARD.runtime:
+        return ()
+    head, *_, last = call.pieces
+    versions = call.unsent.versions
+    return tuple(sorted(_head_corrections(versions, head) | corrections_for(versions, last)))
+
+
+_head_corrections: Final = lru_cache(maxsize=4)(corrections_for)
+
+
 def _words_in(code: bytes) -> frozenset[str]:
     return frozenset(word for word in (ERRNO, *FLOAT_CHECKS) if word.encode() in code)
 
@@ -92,7 +116,9 @@ _words_in_head: Final = lru_cache(maxsize=4)(_words_in)
 @lru_cache(maxsize=64)
 def _steps(wanted: _Observation, has_initializer: bool, first: int, *, installs: bool) -> tuple[Step, ...]:
     """Return one call's steps, numbered from `first`. Only a unit's first call `installs` the observers."""
-    modules, subjects, loggers, filters, drawing, orders, given, reads_errors, checks_floats = wanted
+    modules, subjects, loggers, filters, drawing, orders, given, reads_errors, checks_floats, corrections = (
+        wanted
+    )
     steps: tuple[Step, ...] = ()
     if (loggers or filters) and installs:
         steps += module_steps(first, DIAGNOSTICS, executing(DIAGNOSTICS, "diagnostics_guest"))
@@ -103,6 +129,7 @@ def _steps(wanted: _Observation, has_initializer: bool, first: int, *, installs:
         (drawing, "generator_guest", "watch", [sorted(drawing), has_initializer]),
         (reads_errors, "errno_guest", "translate", []),
         (checks_floats, "float_guest", "watch", []),
+        (corrections, "library_guest", "correct", [corrections]),
     ):
         if is_needed:
             home = f"noria_{guest}"

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from typing import Final
 
+from noria.functions.capture.versions import LibraryVersionDiffers
 from noria.functions.results.doubts import CastsDoubt
-from noria.functions.results.gaps import GAP, OPTIONAL, check_import, fails_call, warning_of_gap
+from noria.functions.results.gaps import GAP, NATIVE, OPTIONAL, check_import, fails_call, warning_of_gap
 from noria.primitives.differences import Allowed
 from noria.primitives.errors import Error
 from noria.primitives.voice import warn
@@ -14,6 +15,7 @@ from noria.work.guest.decoder import MalformedValue
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
 
 MISSED: Final = "missed: "
+CHANGE: Final = f"{GAP}version | "
 UNSPECIFIED: Final = "a set of floats"
 """Begins the notice of a set's order. Python promises none for a set that a call makes, so any is right."""
 LISTS_MAX: Final = 4
@@ -53,6 +55,12 @@ def judge_notice(notice: str, allowed: Allowed, own: Container[str] = ()) -> Non
         warn(notice, SandboxWarning)
     elif not notice.startswith(GAP):
         allowed.check(SandboxWarning, notice)
+    elif notice.startswith(CHANGE):
+        allowed.check(
+            LibraryVersionDiffers,
+            f"a call uses {notice.removeprefix(CHANGE)} on values for which the sandbox's version of its "
+            f"library gives another result than yours: {NATIVE}",
+        )
     elif found := OPTIONAL.search(notice):
         check_import(found[1], allowed)
     elif (text := warning_of_gap(notice)) and (fails_call(notice, own) or SandboxWarning.__name__ in allowed):

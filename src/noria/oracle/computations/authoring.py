@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from noria.functions.capture.versions import VersionReport, compare_sources
+from noria.functions.capture.versions import VersionReport, compare_unobserved
 from noria.oracle.computations.adapter import _with_abi
 from noria.oracle.sources.document import COMPUTATION_FORMAT, InvalidSource, SourceDocument, build_source
 from noria.oracle.sources.file import read_bytes, read_text
@@ -36,7 +36,7 @@ def function_source(path: Path, name: str, settings: Mapping[str, object]) -> So
             f"{', '.join(functions) or 'none'}"
         )
     fields: dict[str, object] = {"title": name, "runtime": _runtime(module, path), "function": name}
-    VersionReport().add(compare_sources([code]))
+    VersionReport().add(compare_unobserved(code))
     if signature := _signature(functions[name]):
         takes, returns = signature
         code += f"\n\n{inspect.getsource(_with_abi)}\n\n"
