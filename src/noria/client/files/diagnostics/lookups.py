@@ -74,6 +74,7 @@ ONLY_WRITES: Final = (
     "looks for files, and will not find {!r}, because writes= sends no files, even of a folder that is an "
     "argument: name it in files= too, or pass the file's own Path"
 )
+ONLY_MODIFIED: Final = "uses {}, but only the modification times of your files travel: use these"
 IN_SCRATCH: Final = (
     "names {!r}, but /tmp is a call's scratch space, so files written there are discarded: use another "
     "folder for results, and tempfile for temporary files"
@@ -142,7 +143,8 @@ class Lookups:
                 self.note_code(file, str(one.__module__).count(".") + (file.name == "__init__.py"))
             problems: dict[type[Warning], str] = {}
             if self._is_native:
-                problems = _native_surprises(found.names, source)
+                if (used := UNSENT_TIMES & found.names) and _has_files(source):
+                    problems[SandboxWarning] = ONLY_MODIFIED.format(min(used))
                 if not LINK_READERS.isdisjoint(found.names) or TAR_WRITER.issubset(found.names):
                     self.on_programs(" ".join([*found.texts, *found.strings]))
                     self._current.on_program()
@@ -299,13 +301,6 @@ def _is_below_current(folder: Path) -> bool:
     with suppress(OSError):
         return folder.is_relative_to(Path.cwd())
     return False
-
-
-def _native_surprises(names: Set[str], source: FolderSource | None) -> dict[type[Warning], str]:
-    if (used := UNSENT_TIMES & names) and _has_files(source):
-        text = f"uses {min(used)}, but only the modification times of your files travel: use these"
-        return {SandboxWarning: text}
-    return {}
 
 
 def _has_files(source: FolderSource | None) -> bool:

@@ -62,10 +62,6 @@ class MissingFileSearch:
         """Return a missing file or folder of this machine. No wildcard matches the `skipped` folders."""
         return next(self.unsent(patterns, skipped), "")
 
-    def matches(self, pattern: str) -> Iterator[str]:
-        """Yield all that `here` could return for a pattern."""
-        return self.unsent([pattern], ())
-
     @property
     def entries_read(self) -> int:
         """The number of names that a search which may list has read from the disk."""
@@ -81,7 +77,7 @@ class MissingFileSearch:
         for pattern in dict.fromkeys(map(posixpath.normpath, patterns)):
             if (original := renaming.original(pattern)) == pattern:
                 continue
-            for path in self.unsent([original], ()):
+            for path in self.unsent([original]):
                 # Both patterns end alike, so their common end leads from the one to the other.
                 end = len(os.path.commonprefix([pattern[::-1], original[::-1]]))  # noqa: RUF071
                 name = pattern[: len(pattern) - end] + path[len(original) - end :]
@@ -121,7 +117,7 @@ class MissingFileSearch:
                 return found
         return ""
 
-    def unsent(self, patterns: Iterable[str], skipped: Collection[Path]) -> Iterator[str]:
+    def unsent(self, patterns: Iterable[str], skipped: Collection[Path] = ()) -> Iterator[str]:
         """Yield all that `here` could return."""
         for pattern in _usable(patterns):
             whole = expanded(pattern)
