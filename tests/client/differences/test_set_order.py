@@ -12,6 +12,7 @@ import pytest
 from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
+from noria.functions.capture.state.sent_globals import order_digests
 from noria.work.carried.set_guest import orders_in, with_orders
 from tests.client.differences.test_sent_globals import executor, opened, tier  # noqa: F401
 
@@ -85,6 +86,16 @@ def test_keywords_joblibs_tasks_and_initargs_count_too(tier):  # noqa: F811
         assert other.submit(listed, members=second).result() == listed(second)
         with parallel_config(backend="noria", executor=other):
             assert Parallel()([delayed(listed)(second)] * 3) == [listed(second)] * 3
+
+
+def test_a_set_that_is_only_a_fields_default_is_no_change_for_a_resumed_run():
+    @dataclass
+    class Options:
+        tags: frozenset = frozenset(words())
+
+    variables = {(__name__, "Options"): {"Options": Options}}
+    assert not order_digests(variables, [Options, Options.__init__])
+    assert order_digests(variables, [Options, lambda: list(Options.tags)])
 
 
 def test_the_search_survives_cycles_and_chains_and_shows_no_member():

@@ -63,7 +63,8 @@ def _listed_by(function: FunctionType) -> frozenset[str]:
     try:
         return _listed_in(function_source(function).text)
     except SourceMissing:
-        return _used_whole(function.__code__)
+        # The special methods that a dataclass generates only store and compare its fields.
+        return frozenset() if function.__name__.startswith("__") else _used_whole(function.__code__)
 
 
 @lru_cache(maxsize=1024)
