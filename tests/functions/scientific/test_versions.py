@@ -101,6 +101,8 @@ RIGHT = """
     rng.binomial(1000, 0.5, 50_000); rng.binomial([0, 9, 1000, 1000], [0.5, 0.5, 0.9, 0], (20_000, 4))
     rng.binomial(1000, 1); rng.binomial(9, 0.5); rng.binomial([1000, 0], 0.2); rng.binomial(10**12, 0.3, 9)
     stats.binom.rvs(1000, 0.5, size=9, random_state=rng); rng.multinomial(1000, [0.2, 0.3, 0.5], 20_000)
+    rng.binomial(x.astype(int), x / 9); rng.binomial(99 * x.astype(int), 0.5); rng.multinomial(99, [0, 1, 0])
+    rng.multinomial(1000, [0, 0.2, 0, 0.8, 0, 0], (2, 999)); rng.multinomial(x.astype(int), [0.5, 0.5])
     stats.rankdata([3, 1, 1], "min"); stats.rankdata(np.float32([3, 1, 1])); stats.spearmanr(x, x).statistic
     stats.multinomial.pmf([1, 2], 3, [0.5, 0.5]).round(9); stats.contingency.crosstab([1, 2], [1, 1]).count
     x.skew(); x.to_frame().kurtosis().round(9); x.groupby([0] * 5).agg("skew"); x.rolling(4).skew().round(9)

@@ -82,9 +82,9 @@ def _real_eigenvalues(plain: Any, a: Any) -> Any:
 def _binomial(plain: Any, generator: Any, n: Any, p: Any, size: Any = None) -> Any:
     """Draw with `RandomState`, which has kept the former method. It would use up a number for a zero."""
     draw = np.random.RandomState(generator.bit_generator).binomial
-    if size is None and np.isscalar(n) and np.isscalar(p):
+    if size is None and np.ndim(n) == np.ndim(p) == 0:
         return draw(n, p) if n > INVERTED_TRIALS_MAX and p else plain(generator, n, p)
-    if np.max(n, initial=0) <= INVERTED_TRIALS_MAX:
+    if np.all(np.less_equal(n, INVERTED_TRIALS_MAX)):
         return plain(generator, n, p, size)
     shape = np.broadcast(n, p).shape if size is None else size
     n, p = np.broadcast_to(n, shape), np.broadcast_to(p, shape)
@@ -95,9 +95,12 @@ def _binomial(plain: Any, generator: Any, n: Any, p: Any, size: Any = None) -> A
 
 
 def _multinomial(plain: Any, generator: Any, n: Any, pvals: Any, size: Any = None) -> Any:
-    if np.max(n, initial=0) > INVERTED_TRIALS_MAX:
-        if np.ndim(n) == 0 and np.ndim(pvals) == 1 and np.all(pvals):
-            return np.random.RandomState(generator.bit_generator).multinomial(n, pvals, size)
+    if np.any(np.greater(n, INVERTED_TRIALS_MAX)):
+        if np.ndim(n) == 0 and np.ndim(pvals) == 1:
+            # The last count is the remainder, whatever its probability.
+            is_drawn = np.append(np.asarray(pvals)[:-1] != 0, True)
+            draw = np.random.RandomState(generator.bit_generator).multinomial
+            return draw(n, np.asarray(pvals)[is_drawn], size)[..., is_drawn.cumsum() - 1] * is_drawn
         _report("multinomial")
     return plain(generator, n, pvals, size)
 
