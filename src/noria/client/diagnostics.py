@@ -161,7 +161,7 @@ def _handle(
     record = logging.getLogRecordFactory()(name, level, file, line, text, (), None, function)
     record.relativeCreated += (created - record.created) * 1000
     record.created = created
-    record.msecs = round(created * 1000) % 1000
+    record.msecs = min(round(created % 1 * 1000), 999)
     # No field may replace a usual one, and a format may name a field that was not plain enough to return.
     fields = {key: value for key, value in extra.items() if not hasattr(record, key)}
     record.__dict__ = defaultdict(lambda: "?", fields | vars(record))

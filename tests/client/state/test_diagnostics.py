@@ -138,3 +138,9 @@ def test_a_filter_for_numpys_floating_point_warnings_is_reported():
     strict = Diagnostics.of_script()
     with pytest.warns(FilterNotApplied, match="no effect on floating-point arithmetic"):
         strict.warn_of_floats()
+
+
+def test_the_end_of_a_second_is_not_shown_as_its_start(monkeypatch, caplog):
+    monkeypatch.setattr(diagnostics, "_is_beyond_terminal", lambda handler: handler is caplog.handler)
+    diagnostics._handle("study", logging.ERROR, ("run.py", 1, "fit"), 100.9997, "late", {})
+    assert caplog.records[0].msecs == 999
