@@ -31,6 +31,8 @@ HELPERS: Final = "noria_calls"
 GENERATORS: Final = "noria_generator_guest"
 LIBRARIES: Final = "noria_library_guest"
 READS_VARIABLES: Final = re.compile(r"\b(environb?|getenvb?|expandvars|getuser)\b")
+LIMITS_THREADS: Final = re.compile(r"""(?m)^ *os\.environ\.setdefault\(["'](\w+_THREADS)["']""")
+"""Such a statement reads a variable that means nothing in the sandbox, and discards the value."""
 COMPUTES_IMPORTS: Final = re.compile(r"\b(import_module|__import__)\b")
 THROUGH_NATIVE: Final = "call the function through noria.NativeExecutor"
 COPY_PACKAGE: Final = "copy it beside the script"
@@ -72,7 +74,8 @@ class ScriptObserver:
         """Return the functions that a unit calls before the script, with their arguments."""
         helpers: dict[Callable[..., None], list[object]] = {}
         if READS_VARIABLES.search(text):
-            helpers[state_guest.watch_environment] = [["TZ"] if self._script.may_read_clock else []]
+            idle = [name for name in LIMITS_THREADS.findall(text) if text.count(name) == 1]
+            helpers[state_guest.watch_environment] = [[*idle, "TZ"] if self._script.may_read_clock else idle]
         if "errors" in self._subjects and (lacking - self._placeholders or COMPUTES_IMPORTS.search(text)):
             helpers[state_guest.watch_names] = [[]]
         if "find_spec" in text:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -13,6 +14,7 @@ from noria.batch.folder import UnitFolder
 from noria.batch.observing import for_script
 from noria.batch.results import FileResults
 from noria.batch.units import ADVICE, STATUS_NAMES, UnitLimits
+from noria.client.files.errors import FileNotSent
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
@@ -163,7 +165,9 @@ def reviewed(answer: CallResult, files: UnitFiles, folder: UnitFolder, line: int
             traceback = answer.failure.traceback if answer.failure else None
             failure = CallFailure(type(error).__name__, for_script(str(error)), traceback)
             return CallResult(None, failure, answer.log)
-    sought = files.report.inputs(list(files.returned))
+    # A later run would take the call's own result for a file that it has missed.
+    own = set() if FileNotSent.__name__ in folder.allowed else set(map(glob.escape, files.returned))
+    sought = [one for one in dict.fromkeys(files.report.inputs(list(files.returned))) if one not in own]
     return replace(answer, observed={"notices": notices, "sought": sought, "rooted": files.report.rooted})
 
 

@@ -30,11 +30,11 @@ def folder(tmp_path, monkeypatch):
     Path("lines").write_text("1\n2\n")
 
 
-def run(text, *allow, files=()):
+def run(text, *allow, files=(), output=None):
     """Return the result or the type of error of both lines."""
     script = Path("study.py")
     script.write_text(text)
-    folder = UnitFolder(files, script=script, allowed=Allowed.of(allow))
+    folder = UnitFolder(files, output, script=script, allowed=Allowed.of(allow))
     try:
         run_map(ScriptMap(script, "lines", Path("out")), folder, UnitLimits(10**11, 120), 1)
     except OperationError as error:
@@ -72,6 +72,28 @@ def test_a_result_is_not_reused_once_this_machine_has_what_it_missed(monkeypatch
     monkeypatch.setenv("STUDY_SIZE", "300")
     with pytest.raises(OperationError, match=r"would now fail.*STUDY_SIZE"):
         run(VARIABLE)
+
+
+def test_a_default_number_of_threads_fails_only_a_script_that_uses_it(monkeypatch):
+    monkeypatch.setenv("OMP_NUM_THREADS", "8")
+    text = "import os\nos.environ.setdefault('OMP_NUM_THREADS', '1')\ndef main(n): return "
+    assert run(text + "n") == [1, 2]
+    Path("out").unlink()
+    assert run(text + "os.environ['OMP_NUM_THREADS']") == ["SandboxWarning"] * 2
+
+
+def test_a_stored_line_has_not_missed_its_own_file():
+    text = "import os\ndef main(n): return os.path.exists(f'{n}.txt') or open(f'{n}.txt', 'w').write('a')"
+    assert run(text, output=Path("results")) == run(text, output=Path("results")) == [1, 1]
+
+
+def test_a_line_without_room_for_its_observers_fails_alone(monkeypatch):
+    Path("study.py").write_text(VARIABLE)
+    called = read_script(Path("study.py")).function("main")
+    size = len(called.compiled(called.call(["a" * 300_000], {})))
+    monkeypatch.setattr("noria.functions.capture.archive.MAX_ARCHIVE_BYTES", size + 1000)
+    Path("lines").write_text(f'"{"a" * 300_000}"\n2\n')
+    assert run(VARIABLE) == ["ArchiveTooLarge", 100]
 
 
 @pytest.mark.long

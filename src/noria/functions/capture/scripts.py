@@ -25,7 +25,7 @@ from noria.functions.capture.analysis.warnings import SEEDERS, Risk, has_hash, r
 from noria.functions.capture.origins import SCIENCE_RUNTIME, CannotTravel, science_packages
 from noria.functions.capture.recipes import StepRef, encode_with_refs
 from noria.functions.capture.versions import VersionPair, compare_sources
-from noria.functions.captured import SCIENCE, STANDARD
+from noria.functions.captured import GUESTS_BYTES_MAX, SCIENCE, STANDARD
 from noria.functions.preludes import extension
 from noria.functions.preludes.bytecode import assigning, executing, module_steps, storing, stub
 from noria.functions.preludes.clock import may_read_clock, may_use_date
@@ -228,6 +228,7 @@ class ScriptFunction:
         call = encode_with_refs(((list(positional), dict(named)), {}), "arguments")
         if has_hash(call) and re.search(rb"\b(eval|exec)\(", self.part.replace(_RUNNER.encode(), b"")):
             Risk.HASH.warn(self.name)
+        archive.check_size(len(self.part) + len(call) + GUESTS_BYTES_MAX)
         return archive.join(self.part, archive.pack_arguments((), call))
 
     def keyed(self, call: bytes, key: bytes, *, as_source: bool = False) -> bytes:
