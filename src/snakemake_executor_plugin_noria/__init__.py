@@ -40,6 +40,7 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
         "A file or folder for rules without conda:, or none for no environment.", "PATH"
     )
     packages: str | None = _text("Further installed Python packages that jobs get.", "NAME,...")
+    allow: str | None = _text("Accept the differences that errors name.", "NAME,...")
 
     def __post_init__(self) -> None:
         """Prepare Snakemake, which makes these settings only if the user has chosen this executor."""

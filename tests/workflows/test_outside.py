@@ -115,10 +115,12 @@ def test_declared_outside_paths_need_no_option_and_their_neighbours_stay_unseen(
     (folder / "results").symlink_to(tmp_path / "scratch")
     (folder / "raw").symlink_to("../data")
     done = snakemake(folder, *IN_JAIL)
+    assert "data/b.csv', which lies outside the project: name it in --noria-files" in done.stdout
+    assert ("--noria-allow FileNotSent" in done.stdout, (folder / "joined").exists()) == (True, False)
+    done = snakemake(folder, *IN_JAIL, "--noria-allow=FileNotSent")
     assert done.returncode == 0, done.stdout
     assert (folder / "joined").read_text() == "a\na\na\nunseen\n"
     assert (tmp_path / "scratch/copy").read_text() == "a\n"
-    assert "data/b.csv', which lies outside the project: name it in --noria-files" in done.stdout
 
 
 def test_folders_of_links_to_raw_data_travel_both_ways(tmp_path):

@@ -93,7 +93,7 @@ def _open(workflow: Any, secrets: dict[str, str], common: JobEnvironment | None)
         "env": variables,
         "secrets": secrets,
         # A job's own code restores its variables and modules, and knows more exactly which it needs.
-        "allow": ["SandboxWarning"],
+        "allow": ["SandboxWarning", *listed(settings.allow)],
         "mirror": True,
         "logs": False,
         "progress": False,

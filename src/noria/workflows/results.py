@@ -106,6 +106,7 @@ def reason_of(error: BaseException) -> str:
 def in_rules_terms(message: str) -> str:
     """Let an executor's advice name what a Snakefile or Snakemake's command line has."""
     message = re.sub(r"\bfiles=( \(--files\))?", "--noria-files", message)
+    message = re.sub(r'allow=\["(\w+)"\] \(--allow \w+\)', r"--noria-allow \1", message)
     message = message.replace(", and all else that the call writes,", "")
     return re.sub(r"\b(writes|outputs)=( \(--writes\))?", "the rule's output", message)
 

@@ -123,6 +123,10 @@ class ProjectReturn:
         is_output = output is not None and Path(path).is_relative_to(output.path)
         if is_output or (places is not None and places.covers(name)):
             return True
+        # A workflow's job looks for all of the user's programs, and itself fails if it lacks one it uses.
+        folders = map(Path, map(os.path.abspath, os.get_exec_path() if self.is_workflow else ()))
+        if any(one.is_relative_to(path) or one == Path(path).parent for one in folders):
+            return True
         return os.path.islink(path) and name in paths_of(sent)  # noqa: PTH114
 
     def close(self) -> None:
@@ -188,10 +192,8 @@ class ProjectTurn(CallTurn):
         try:
             self.report = report = report_in(result.files)
             self._missed = self.project.missed(report, self.sent)
-            # A workflow's job itself looks for the user's programs, which its rule may never need.
-            if self._missed and (has_failed or self.project.is_workflow):
+            if self._missed and has_failed:
                 warn(self._missed, FileNotSent, may_raise=False)
-                self._missed = ""
             has_failed |= bool(self._missed)
             self._files = _streams(result.files)
             check_changes(report.changes, self._files)
