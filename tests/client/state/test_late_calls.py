@@ -120,6 +120,14 @@ def test_a_maps_late_items_see_the_globals_of_its_start(function, items, change,
 
 
 @pytest.mark.long
+def test_a_global_of_the_items_that_needs_a_file_is_copied_too(sandbox, load):
+    study = load(KINDS.replace("2 << 20", "70 << 20"), {"models.py": MODELS})
+    results = sandbox.map(study.by_call, [study.Large()] * 3, chunksize=2)
+    study.TABLE = bytes([5])
+    assert list(results) == [1, 1, 1]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("value", ["self", "np.array([self.size])"])
 def test_a_resumed_map_reuses_the_results_of_other_items(value, load, tmp_path, science):
     text = f"""

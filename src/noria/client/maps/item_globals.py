@@ -13,6 +13,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from noria.client.maps.item_search import is_users_code, strings_in, with_new_code
+from noria.client.survey import is_own_module
 from noria.functions.capture.dependencies import bind
 from noria.functions.capture.graph import FunctionCapture
 from noria.functions.captured import STANDARD, Call, CapturedFunction
@@ -44,7 +45,10 @@ def with_item_globals(captured: CapturedFunction, items: Sequence[tuple[Any, ...
             graph.visit(one, LABEL)
         for (home, name), names in bound.items():
             if graph.namespaces.setdefault(home, names) is names:
+                # Only a package's global may be left out. The user's own moves to a file if it is large.
+                graph.lenient = not is_own_module(home)
                 bind(graph, names, home, name, LABEL)
+        graph.lenient = True
 
     needs_science = any(call.runtime != STANDARD.runtime for call in calls)
     return captured.extended(add, needs_science=needs_science)
