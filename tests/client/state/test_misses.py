@@ -123,6 +123,15 @@ def test_a_failed_lookup_is_a_refusal_only_if_the_script_has_the_name(lookup, sa
         sandbox.submit(study.call, "ABSENT").result()
 
 
+def test_a_global_executor_stays_behind_if_an_argument_s_code_computes_names(sandbox, load):
+    study = load(
+        "from rich.text import Text\nclass Note:\n def __init__(self): self.text = Text('hi')\n"
+        "def call(note): return note.text.plain"
+    )
+    study.__dict__["e"] = sandbox
+    assert sandbox.submit(study.call, study.Note()).result() == "hi"
+
+
 def test_names_and_floats_are_observed_together(sandbox, load, science):
     study = load(
         "import config, numpy as np\ndef call(name):\n"

@@ -402,6 +402,9 @@ class FunctionCapture:
 
     def class_name(self, kind: type, needed_by: str) -> str:
         """Visit a class and return its name in encoded data."""
+        if starts_calls(kind):
+            # `visit` gives such a class a placeholder, which can have no instances.
+            raise CannotTravel(kind.__name__, Origin.NORIA.value, "create it outside the call", needed_by)
         if id(kind) not in self.names:
             self.visit(kind, needed_by)
         return self.names[id(kind)]
