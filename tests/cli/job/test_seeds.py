@@ -107,6 +107,7 @@ def test_a_seed_leaves_a_program_without_random_numbers_alone(noria, tmp_path):
 @pytest.mark.long
 def test_a_job_says_when_a_raised_limit_changes_the_numbers(job, tmp_path):
     program = place(tmp_path, LONG_DRAW)
-    done = job(program.path, "--output", "out", "--seed", 1, program=program)
+    done = job(program.path, "--output", "out", program=program)
     assert len(written(done)) == 16
     assert "warning: the program got a higher fuel limit" in done.stderr
+    assert "raise --fuel" in job(program.path, "--output", "out", "--seed", 1, program=program).stderr
