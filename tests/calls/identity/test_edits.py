@@ -2,7 +2,9 @@
 
 import pytest
 
+from noria import LocalExecutor
 from noria.client.resume.identity.fingerprint import CONSEQUENCES
+from noria.client.resume.identity.sandbox import SandboxIdentities
 from tests.calls.identity.edits import EDITS, IMPORTS, version
 from tests.calls.identity.programs import differences, run, with_comments
 from tests.native.jails import require_jail
@@ -65,3 +67,15 @@ def test_a_resumed_executor_reuses_a_result_after_a_move_and_never_after_an_edit
             if not edit.reads_layout and moved[name][tier] != first[name][tier] | {"is_reused": True}:
                 faults.append(f"{tier}, {name}: {first[name][tier]}, but {moved[name][tier]} after the move")
     assert not faults, "\n".join(faults)
+
+
+def test_a_comment_does_not_make_a_call_count_as_drawing():
+    def commented():
+        return 1  # Not random.
+
+    def drawing():
+        return __import__("random").random()
+
+    with LocalExecutor(1) as executor:
+        identities = SandboxIdentities(executor._backend.sandbox)
+        assert [identities.of(each).may_draw for each in (commented, drawing)] == [False, True]

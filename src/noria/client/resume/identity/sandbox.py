@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ast
 import copy
+import marshal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
 from noria.client.dispatch.sandbox import SandboxCalls
@@ -19,7 +21,9 @@ from noria.functions.captured import STANDARD, Call, CapturedFunction
 from noria.functions.preludes.patch_code import packed_modules
 from noria.functions.preludes.streams import may_draw
 from noria.primitives.hashes import blake3
+from noria.primitives.syntax import parse_quietly
 from noria.work.errors import ArchiveTooLarge
+from noria.work.guest.container import FUNCTION, MODULE, Step
 from noria.work.guest.decoder import decode
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.runtimes import pinned
@@ -129,16 +133,16 @@ class SandboxIdentity:
         if call.runtime != STANDARD.runtime:
             sizes, (part,), *_ = decode(part[:-4])
         encodings = EncodingHasher(buffers, sizes)
-        self.may_draw = self.may_draw or may_draw(part)
         if head not in self._functions:
-            self.may_draw = self.may_draw or may_draw(head.replace(packed_modules(), b""))
             _, steps, data = decode(head[12 : 12 + int.from_bytes(head[8:12])])
+            self.may_draw = self.may_draw or _may_draw(steps, data)
             entry = encodings.content(data)
             outline = StepOutline(steps, entry, encodings, call.code.function)
             self._functions[head] = _FunctionOutline(outline, outline.key(entry))
         function = self._functions[head]
 
         _, steps, data = decode(part)
+        self.may_draw = self.may_draw or (may_draw(part) and _may_draw(steps, data))
         values = encodings.content(data)
         shape = head, digest_of(steps), values.references
         # Steps refer to buffers only by number, so equal steps can stand for different contents. The cache is
@@ -153,6 +157,19 @@ class SandboxIdentity:
             self._arguments[shape] = known
         outline, fingerprint = known
         return blake3(function.key + outline.key(values)), fingerprint
+
+
+def _may_draw(steps: Sequence[Step], data: bytes) -> bool:
+    """Ignore comments and the names of files, which must not change a call's key."""
+    code = [_bare(one[7]) if one[0] == FUNCTION else one[:2] if one[0] == MODULE else one for one in steps]
+    return may_draw(data) or may_draw(marshal.dumps(code).replace(packed_modules(), b""))
+
+
+@lru_cache(maxsize=1024)
+def _bare(source: str) -> str:
+    with suppress(SyntaxError, ValueError, RecursionError):
+        return ast.unparse(parse_quietly(source))
+    return source
 
 
 @cache
