@@ -115,7 +115,8 @@ class PreparedFunction:
         # The calls themselves report whether they draw from these.
         self._in_globals = global_generators(self._captured.bound) if objects else []
         self._generators = self._states_of(objects) - generator_states(self._in_globals, 0)
-        self._orders = set_orders(self._captured.bound, self._captured.code.values())
+        self._searched: dict[int, Any] = {}
+        self._orders = set_orders(self._captured.bound, self._captured.code.values(), self._searched)
         if self._generators:
             self._generators -= generator_states(idle_generators(function, objects), 0)
         self._bound_orders: tuple[object, ...] | None = None
@@ -152,7 +153,8 @@ class PreparedFunction:
             self._draws |= may_draw(own)
             self._reads_clock |= may_read_clock(own)
             self._in_globals = global_generators(self._sent.bound)
-            self._orders = set_orders(self._sent.bound, self._sent.code.values())
+            self._searched = {}
+            self._orders = set_orders(self._sent.bound, self._sent.code.values(), self._searched)
         self._check_code(self._sent.code.values())
         self.freeze()
         return self._sent.pin() if items else set()
@@ -285,7 +287,7 @@ class PreparedFunction:
             call = replace(call, unsent=unsent)
         orders = self._orders
         if any(call.code.arguments):
-            orders = set_orders(self._sent.bound | call.bound, call.code)
+            orders = set_orders(self._sent.bound | call.bound, call.code, self._searched)
         if self._bound_orders is None:
             self._bound_orders = orders_in([self._function, call.setup.initargs])
         given = self._bound_orders + orders_in(values)

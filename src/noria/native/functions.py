@@ -267,6 +267,8 @@ class NativeFunction:
         }
         if orders := set_orders(variables, image.reach.code):
             rest += section(ORDERS, stable_marshal(orders))
+        if self._bound_orders:
+            rest += section(GIVEN_ORDERS, stable_marshal(self._bound_orders))
         packer = PicklePacker()
         pickles = chain.from_iterable(map(packer.pieces, (image.kept, image.passing, *long, rest)))
         pieces = packed_bootstrap(), *image.head, *pickles
@@ -365,7 +367,7 @@ class NativeFunction:
         packer = PicklePacker()
         long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]
         *own, last = packer.pieces(arguments.sink.section(ARGUMENTS))
-        if orders := self._bound_orders + self._orders_in((calls, named), arguments):
+        if orders := self._orders_in((calls, named), arguments):
             last = b"".join([last, *section(GIVEN_ORDERS, stable_marshal(orders))])
         pieces = (
             *shared.pieces,

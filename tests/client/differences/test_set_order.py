@@ -4,6 +4,7 @@ import pickle
 from collections import defaultdict
 from dataclasses import dataclass
 from functools import partial
+from itertools import combinations
 from types import SimpleNamespace
 from typing import NamedTuple
 
@@ -107,3 +108,56 @@ def test_the_search_survives_cycles_and_chains_and_shows_no_member():
     orders = orders_in([cycle, chain])
     assert b"word" not in pickle.dumps(orders)
     assert list(with_orders([set(sorted(cycle[0])), chain], orders)[0]) == list(cycle[0])  # noqa: C414
+
+
+GROUPS = {"nouns": words(), "verbs": [(frozenset(words(1)), 1)]}
+NOUNS = GROUPS["nouns"]
+
+
+def test_a_set_in_a_global_container_has_its_order(executor):  # noqa: F811
+    def numbered():
+        return list(GROUPS["nouns"]), list(GROUPS["verbs"][0][0]), "word 1" in NOUNS
+
+    assert executor.submit(numbered).result() == numbered()
+
+
+def test_a_large_set_has_its_order(executor):  # noqa: F811
+    large = set(map(str, range(30_000)))
+    assert executor.submit(list, large).result() == list(large)
+
+
+def numbers(vocabulary):
+    return {word: number for number, word in enumerate(vocabulary)}
+
+
+def through_a_helper(_, members):
+    return numbers(members)
+
+
+def only_tested(text, members):
+    return [word for word in text if word in members], list(enumerate(sorted(members)))
+
+
+def of_a_group(*_, **__):
+    return [list(group) for group in GROUPS.values()]
+
+
+def of_the_names(*_, **__):
+    return [name for name in GROUPS if "1" in GROUPS[name]]
+
+
+@pytest.mark.long
+def test_a_resumed_call_runs_again_only_if_it_lists_a_reordered_set(tier, tmp_path, monkeypatch):  # noqa: F811
+    def is_reused(function, members):
+        monkeypatch.setitem(globals(), "GROUPS", {"all": members})
+        with opened(tier, resume=tmp_path / "run", changed="rerun") as other:
+            future = other.submit(function, ["1"], members=members)
+            assert future.result() == function(["1"], members=members)
+            return future.is_reused
+
+    pairs = combinations(map(str, range(100)), 2)
+    one, two = next((one, two) for one, two in pairs if [*{one, two}] != [*{two, one}])
+    functions = through_a_helper, of_a_group, only_tested, of_the_names
+    assert not any(is_reused(each, {one, two}) for each in functions)
+    assert all(is_reused(each, {one, two}) for each in functions)
+    assert [is_reused(each, {two, one}) for each in functions] == [False, False, True, True]

@@ -62,6 +62,7 @@ class ResumedFunction:
     def keyed(self, arguments: Arguments, files: FolderSource | None, renaming: Renaming) -> KeyedCall:
         """Count a call, and return its key and fingerprint."""
         digest, fingerprint = self.identity.call(*arguments)
+        self.reader.note_sets(*arguments)
         folder = files.folder.id if files is not None and files.folder.entries else b""
         inputs = None
         if self.run.edits is not None and files is not None:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
 from noria.client.diagnostics import Diagnostics
-from noria.client.resume.symbols import DUPLICATE_MARK, Code, SymbolTable, by_name
+from noria.client.resume.symbols import DUPLICATE_MARK, Code, SetOrder, SymbolTable, by_name
 from noria.client.resume.tier import DecodedResult, Encode, ResumeTier
+from noria.functions.capture.analysis.listed_sets import listed_arguments
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.hashes import blake3
+from noria.work.carried.set_guest import orders_in
 from noria.work.guest.encoder import SCALARS
 
 
@@ -29,6 +32,19 @@ class StoredResultDecoder:
         self._bare: dict[str, tuple[Any, Code]] = {}
         self._encode: Encode | None = None
         self._unchanged: list[object] = []
+        self._carried = orders_in(fn)
+        self._listed: set[bytes] = set()
+
+    def note_sets(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        """Note the sets of strings among a call's arguments whose order may reach its result."""
+        values = [*args, *kwargs.values()]
+        if not self._listed.issuperset(dict(self._carried + orders_in(values))):
+            code = self._present(values, "")[1].values()
+            self._listed.update(dict(listed_arguments(self._fn, args, kwargs, code)))
+
+    def _sets(self, values: Sequence[object]) -> tuple[SetOrder, ...]:
+        orders = self._carried + orders_in(list(values)) if self._listed else ()
+        return tuple(SetOrder(members, blake3(order)) for members, order in orders if members in self._listed)
 
     def freeze(self) -> Encode:
         """Copy the function now, because the script may rebind its classes before a result is read."""
@@ -46,7 +62,8 @@ class StoredResultDecoder:
             known = by_name(self._present(values, symbols.runtime)[1].values())
         names = {id(one): name for name, one in known.items()}
         labels = {label: names.get(id(one), "") for label, one in code.items()}
-        return msgspec.structs.replace(symbols, names=labels, filters=self._filters)
+        sets = symbols.sets + self._sets(values)
+        return msgspec.structs.replace(symbols, names=labels, filters=self._filters, sets=sets)
 
     def decode(
         self,
@@ -72,7 +89,7 @@ class StoredResultDecoder:
         if not symbols.sets:
             return False
         sent, _ = self._present(values, symbols.runtime)
-        return symbols.is_reordered(self.tier.symbols(sent))
+        return symbols.is_reordered(SymbolTable({}, sets=self.tier.symbols(sent).sets + self._sets(values)))
 
     def changes(self, symbols: SymbolTable, result: VerifiedResult, values: Sequence[object]) -> list[str]:
         """Return the `SymbolTable.changes` since a stored unit."""

@@ -23,7 +23,7 @@ DUPLICATE_MARK: Final = "#"
 
 
 class SetOrder(NamedTuple):
-    """The order in which a native call got a set: digests of its members' hashes, sorted and as sent."""
+    """The order in which a call got a set: digests of its members or their hashes, sorted and as sent."""
 
     members: bytes
     order: bytes

@@ -8,18 +8,17 @@ The sandbox gets it in compiled form. After a change, run ``python -m noria.func
 
 import sys
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from hashlib import sha256
 from itertools import chain, filterfalse
 from operator import is_
+from struct import pack, unpack
 from types import FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 ENCODERS = ("noria_guest.encoder", "noria.work.guest.encoder")
 """The names of the encoder of results in the sandbox and in a jail."""
 SCALARS = {type(None), bool, int, float, str, bytes}
-MEMBERS_MAX = 10_000
-"""Each call pays for sorting a set among its arguments. At this size, that takes a few milliseconds."""
 DEPTH_MAX = 100
 """A longer chain of objects would take too much of Python's stack."""
 
@@ -27,10 +26,12 @@ DEPTH_MAX = 100
 def _subclass(kind: Any) -> Any:
     class SetInOrder(kind):  # type: ignore[misc]
         __slots__ = ("_order",)
-        _order: dict[Any, None]
+        _order: Any
+        """A dictionary, or until the first iteration a function that returns its keys."""
 
         def __iter__(self) -> Any:
-            order = getattr(self, "_order", ())
+            if callable(order := getattr(self, "_order", ())):
+                order = self._order = dict.fromkeys(order())
             return chain(
                 filter(self.__contains__, order), filterfalse(order.__contains__, kind.__iter__(self))
             )
@@ -63,51 +64,78 @@ SUBCLASSES: dict[Any, Any] = {kind: _subclass(kind) for kind in (set, frozenset)
 def has_order(members: Any) -> bool:
     """Return whether a set has only plain members, and an order that depends on the hash seed."""
     parts = list(members)
-    for part in parts:
+    for part in parts if tuple in map(type, members) else ():
         parts += part if type(part) is tuple else ()
     kinds = set(map(type, parts)) - {tuple}
     return len(members) > 1 and kinds <= SCALARS and not kinds.isdisjoint((str, bytes))
 
 
-def _in_order(plain: Any, members: Any) -> Any:
-    kind = type(plain)
-    for encoder in filter(None, map(sys.modules.get, ENCODERS)):
-        encoder.WRITERS[SUBCLASSES[kind]] = lambda writer, members: writer.unordered(kind(members))
-    ordered = SUBCLASSES[kind](plain)
-    ordered._order = dict.fromkeys(members)
-    return ordered
+def _sorted(members: Any) -> tuple[Any, bytes]:
+    """Return the members in an order that every process agrees on, and a hash of them."""
+    members = sorted(members, key=ascii)
+    return members, sha256(ascii(members).encode()).digest()[:16]
 
 
-def keep_orders(orders: Any) -> None:
-    """Replace globals. An order has a module, a variable, an attribute or an empty text, and the members."""
-    made: dict[int, Any] = {}
-    for module, name, attribute, members in orders:
+@lru_cache(maxsize=4)
+def _order_of(members: Any) -> tuple[bytes, bytes]:
+    ranked, digest = _sorted(members)
+    positions = {member: position for position, member in enumerate(ranked)}
+    return digest, pack(f"<{len(members)}I", *map(positions.get, members))
+
+
+def _replacer(orders: Any) -> Any:
+    """Return a `replace` for `_replaced`. Only a call that iterates a set pays for sorting it."""
+    known = dict(orders)
+    sizes = {len(positions) // 4 for positions in known.values()}
+
+    def listed(plain: Any) -> Any:
+        members, digest = _sorted(plain)
+        positions = known.get(digest, b"")
+        return map(members.__getitem__, unpack(f"<{len(positions) // 4}I", positions))
+
+    def replace(plain: Any, _name: str) -> Any:
+        if len(plain) not in sizes:
+            return plain
+        kind = type(plain)
+        for encoder in filter(None, map(sys.modules.get, ENCODERS)):
+            encoder.WRITERS[SUBCLASSES[kind]] = lambda writer, members: writer.unordered(kind(members))
+        ordered = SUBCLASSES[kind](plain)
+        ordered._order = partial(listed, plain)
+        return ordered
+
+    return replace
+
+
+def keep_orders(places: Any) -> None:
+    """Replace globals. A place has a module, a variable, an attribute or an empty text, and its orders."""
+    replace = _replacer(chain.from_iterable(place[-1] for place in places))
+    # Two names of one set stay that.
+    seen: dict[int, Any] = {}
+    for module, name, attribute, _ in places:
         owner: Any = sys.modules.get(module)
         variables = vars(ModuleType)["__dict__"].__get__(owner) if owner else {}
         if attribute:
             owner, name = variables.get(name), attribute
             variables = getattr(owner, "__dict__", {})
         plain = variables.get(name)
-        if type(plain) in SUBCLASSES:
-            # Two names of one set stay that.
-            _, ordered = made.setdefault(id(plain), (plain, _in_order(plain, members)))
+        if (ordered := _replaced(plain, replace, seen)) is not plain:
             if isinstance(owner, type):
                 type.__setattr__(owner, name, ordered)
             else:
                 variables[name] = ordered
 
 
-def orders_in(value: Any) -> tuple[Any, ...]:
-    """In the script, return the orders of the sets in arguments.
+def orders_in(value: Any, wanted: Any = None) -> tuple[Any, ...]:
+    """In the script, return the orders of the sets in a value.
 
     Each has a hash of the members, and their positions in a sorted list. So it shows no member of a set that
-    is not sent.
+    is not sent. `wanted` selects sets. It also gets the name of the nearest attribute that leads to each.
     """
-    orders: dict[bytes, Any] = {}
+    orders: dict[bytes, bytes] = {}
 
-    def note(plain: Any, digest: bytes, members: Any) -> Any:
-        positions = {member: position for position, member in enumerate(members)}
-        orders.setdefault(digest, tuple(map(positions.get, plain)))
+    def note(plain: Any, name: str) -> Any:
+        if wanted is None or wanted(plain, name):
+            orders.setdefault(*_order_of(tuple(plain)))
         return plain
 
     _replaced(value, note, {})
@@ -117,11 +145,7 @@ def orders_in(value: Any) -> tuple[Any, ...]:
 def with_orders(value: Any, orders: Any) -> Any:
     """In a call, return arguments whose sets have the `orders_in` the script."""
     known = dict(orders)
-
-    def replace(plain: Any, digest: bytes, members: Any) -> Any:
-        return _in_order(plain, [members[at] for at in known[digest]]) if digest in known else plain
-
-    return _replaced(value, replace, {}) if known else value
+    return _replaced(value, _replacer(known), {}) if known else value
 
 
 def install(of_globals: Any, orders: Any) -> None:
@@ -134,7 +158,7 @@ def install(of_globals: Any, orders: Any) -> None:
         program.value = lambda data: with_orders(decode(data), orders)
 
 
-def _replaced(value: Any, replace: Any, seen: dict[int, Any], depth: int = DEPTH_MAX) -> Any:
+def _replaced(value: Any, replace: Any, seen: dict[int, Any], name: str = "", depth: int = DEPTH_MAX) -> Any:
     """Replace the sets in containers and plain objects, without running the user's code.
 
     Only a tuple is made anew. `seen` has each visited value with its replacement.
@@ -143,10 +167,9 @@ def _replaced(value: Any, replace: Any, seen: dict[int, Any], depth: int = DEPTH
         return seen[id(value)][1]
     seen[id(value)] = value, value
     kind = type(value)
-    visit = partial(_replaced, replace=replace, seen=seen, depth=depth - 1)
-    if kind in SUBCLASSES and len(value) <= MEMBERS_MAX and has_order(value):
-        members = sorted(value, key=ascii)
-        seen[id(value)] = value, replace(value, sha256(ascii(members).encode()).digest()[:16], members)
+    visit = partial(_replaced, replace=replace, seen=seen, name=name, depth=depth - 1)
+    if kind in SUBCLASSES and has_order(value):
+        seen[id(value)] = value, replace(value, name)
     elif kind is MethodType:
         visit(value.__self__)
     elif kind is partial:
@@ -157,7 +180,9 @@ def _replaced(value: Any, replace: Any, seen: dict[int, Any], depth: int = DEPTH
         keys, parts, put = _parts(value)
         if depth <= 0 or SCALARS.issuperset(map(type, parts)):
             return value
-        made = [part if type(part) in SCALARS else visit(part) for part in parts]
+        names = keys if put is object.__setattr__ else [name] * len(parts)
+        pairs = zip(parts, names, strict=True)
+        made = [part if type(part) in SCALARS else visit(part, name=name) for part, name in pairs]
         if put is not None:
             for key, part, new in zip(keys, parts, made, strict=False):
                 if new is not part:

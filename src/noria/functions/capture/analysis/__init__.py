@@ -9,6 +9,7 @@ What a function needs:
 
 - `uses` finds its globals, attributes and imports in its source. `bytecode` does so for native calls.
 - `state` finds what it reads without naming a global, such as the command line or a computed name.
+- `listed_sets` finds the sets whose order it may use.
 
 What the script has changed in libraries, for both the sandbox and native calls:
 

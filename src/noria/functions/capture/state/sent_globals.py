@@ -6,18 +6,16 @@ import dis
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import pairwise
+from marshal import dumps
 from types import CodeType, FunctionType
 from typing import Any, TypeAlias
 
-from noria.functions.capture.analysis.edits import ordered_expressions
-from noria.functions.capture.analysis.warnings import name_of
+from noria.functions.capture.analysis.listed_sets import SETS, listed_orders, listed_test
 from noria.functions.capture.origins import attribute_of
-from noria.functions.capture.source import SourceMissing, function_source
 from noria.functions.capture.state.computed_names import NamedGlobals
 from noria.primitives.hashes import blake3
-from noria.primitives.syntax import parse_quietly
 from noria.work.carried.generator_guest import generators_in
-from noria.work.carried.set_guest import has_order, has_plain_pickle
+from noria.work.carried.set_guest import has_plain_pickle, orders_in
 
 SentOrder: TypeAlias = tuple[str, str, str, tuple[Any, ...]]
 """An entry for `set_guest.keep_orders`."""
@@ -31,45 +29,37 @@ def global_generators(variables: NamedGlobals) -> list[object]:
 
 
 def set_orders(
-    variables: NamedGlobals, code: Iterable[object], *, only_listed: bool = False
+    variables: NamedGlobals, code: Iterable[object], searched: dict[int, Any] | None = None
 ) -> tuple[SentOrder, ...]:
-    """Return the orders of the sets of strings in these variables and in their attributes.
+    """Return the orders of the sets of strings in these variables. `searched` saves a second search.
 
-    A set counts unless the functions in `code` use it only after ``in``, as they do with most large sets.
-    With `only_listed`, it counts only if their source shows that its order may reach a result.
+    A variable counts unless the functions in `code` use it only after ``in``, as with most large sets.
     """
     code = list(code)
-    sets = [entry for entry in _places(variables, set(map(id, code))) if type(entry[-1]) in (set, frozenset)]
-    functions = [one for one in code if type(one) is FunctionType] if sets else []
-    names = (_listed_by(one) if only_listed else _used_whole(one.__code__) for one in functions)
-    iterated = frozenset[str]().union(*names)
-    wanted = {id(members) for _, name, attribute, members in sets if (attribute or name) in iterated}
+    places = list(_places(variables, set(map(id, code))))
+    used = frozenset[str]().union(*(_used_whole(one.__code__) for one in code if type(one) is FunctionType))
+    wanted = {id(value): value for _, name, attribute, value in places if (attribute or name) in used}
+    searched = {} if searched is None else searched
+    searched |= {key: (value, orders_in(value)) for key, value in wanted.items() if key not in searched}
+    found = {key: searched[key][1] for key in wanted if searched[key][1]}
+    # A set that is only tested may also be part of a container, and must stay one object.
     return tuple(
-        (module, name, attribute, tuple(members))
-        for module, name, attribute, members in sets
-        if id(members) in wanted and has_order(members)
+        (module, name, attribute, found.get(id(value), ()))
+        for module, name, attribute, value in places
+        if id(value) in found or (found and type(value) in SETS)
     )
 
 
 def order_digests(variables: NamedGlobals, code: Iterable[object]) -> dict[str, str]:
     """Return `SymbolTable.contents` for the sets whose order, which varies by process, may reach a result."""
+    code = list(code)
+    is_listed = listed_test(code)
     return {
-        f"the order of the set {attribute or name} (use sorted)": blake3(repr(members).encode()).hex()[:16]
-        for _, name, attribute, members in set_orders(variables, code, only_listed=True)
+        f"the order of the set {attribute or name} (use sorted)": f"v2:{blake3(dumps(orders, 2)).hex()[:16]}"
+        for _, name, attribute, value in _places(variables, set(map(id, code)))
+        if is_listed(attribute or name, type(value) in SETS)
+        and (orders := listed_orders(value, attribute or name, is_listed))
     }
-
-
-def _listed_by(function: FunctionType) -> frozenset[str]:
-    try:
-        return _listed_in(function_source(function).text)
-    except SourceMissing:
-        # The special methods that a dataclass generates only store and compare its fields.
-        return frozenset() if function.__name__.startswith("__") else _used_whole(function.__code__)
-
-
-@lru_cache(maxsize=1024)
-def _listed_in(text: str) -> frozenset[str]:
-    return frozenset(filter(None, map(name_of, ordered_expressions(parse_quietly(text)))))
 
 
 @lru_cache(maxsize=1024)
@@ -86,7 +76,9 @@ def _places(variables: NamedGlobals, sent: set[int]) -> Iterator[tuple[str, str,
     """Yield the variables, and the attributes that are sure to be sent with them."""
     for (module, name), namespace in variables.items():
         value = namespace.get(name)
-        yield module, name, "", value
         kind = type(value)
         if id(value) in sent if issubclass(kind, type) else id(kind) in sent and has_plain_pickle(kind):
             yield from ((module, name, *item) for item in list(attribute_of(value, "__dict__", {}).items()))
+            if kind.__base__ is object and not hasattr(kind, "__slots__"):
+                continue
+        yield module, name, "", value
