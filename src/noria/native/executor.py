@@ -109,7 +109,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     cores_per_call
         Cores that each call reserves and pays for; one by default.
     memory
-        Each call's memory, such as ``"16 GiB"``, or bytes; by default 2 GiB for each core.
+        Each call's memory, such as ``"16 GiB"``, or bytes; by default 2 GiB for each core,
+        and at least 4 GiB with GPUs.
     time_limit
         Each call's time, such as ``"6h"``, or seconds; one hour by default.
     gpus, gpu_memory

@@ -32,6 +32,8 @@ from noria.primitives.times import duration_seconds
 from noria.work.carried.lookup_guest import sent_name
 
 MEMORY_BYTES_PER_CORE: Final = 2 << 30
+GPU_CALL_BYTES_MIN: Final = 4 << 30
+"""The least default memory of a call with GPUs. JAX needs over 2 GiB just to start on CUDA."""
 SIGNAL_SECONDS: Final = 60
 """How long before the time limit a signal comes by default, as in Slurm."""
 
@@ -89,6 +91,8 @@ class NativeCallOptions:
             )
         limits = limits_of(self.cores_per_call, self.memory, self.time_limit)
         size = limits.memory_bytes
+        if self.memory is None and self.gpus:
+            size = max(size, GPU_CALL_BYTES_MIN)
         if self.memory is None and self.machine_bytes is not None:
             size = min(size, self.machine_bytes)
         limits = self._with_signal(self._with_gpus(limits))

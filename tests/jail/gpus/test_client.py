@@ -9,10 +9,12 @@ from msgspec.structs import replace
 
 from noria import NativeExecutor, NoMachine, RunChanged
 from noria.jail.gpus.prices import gpu_prices
+from noria.jail.mounts import view
 from noria.jail.protocol.calls import split_input
 from noria.market.messages import Shape
 from noria.native import local
 from noria.native.detached.scheduler import machine_seconds
+from noria.native.limits import NativeCallOptions
 from noria.native.thread import NativeJobThread
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
@@ -136,3 +138,18 @@ def test_a_local_view_gets_gpus(hardware, request):
             assert view.options(gpus=0).submit(look).result(60) == []
             assert not sleepers[1].running()
             executor.shutdown(stop_running=True)
+
+
+@pytest.mark.parametrize(
+    ("options", "gibibytes"),
+    [({}, 4), ({"cores_per_call": 4}, 8), ({"memory": "1 GiB"}, 1), ({"machine_bytes": 3 * GIB}, 3)],
+)
+def test_the_default_memory_lets_cuda_start(options, gibibytes):
+    assert NativeCallOptions(gpus=1, **options).header().memory_bytes == gibibytes * GIB
+
+
+def test_calls_find_nvidia_s_compiler(tmp_path, monkeypatch):
+    (tmp_path / "nvcc").touch(0o755)
+    monkeypatch.setattr(view, "CUDA_PROGRAMS", str(tmp_path))
+    monkeypatch.setattr(view.View, "has_command", lambda *_: True)
+    assert "nvcc" in view.View([], [], []).commands()

@@ -59,6 +59,7 @@ THREAD_COUNTS: Final = (
     # R's package parallel reads the first, and parallelly and BiocParallel read the second.
     *("MC_CORES", "R_PARALLELLY_AVAILABLECORES_FALLBACK"),
 )
+CUDA_PROGRAMS: Final = "/usr/local/cuda/bin"
 ETC: Final = {
     "passwd": f"noria:x:1000:1000::{HOME}:/bin/sh\n",
     "group": "noria:x:1000:\n",
@@ -189,6 +190,8 @@ class View:
         self._libraries = {one: self._libraries_of(one) for one in {self.own, *self.pythons.values()}}
         self._search = [str(path / "bin" if (path / "bin").is_dir() else path) for path in paths]
         self._search += "/usr/local/bin", "/usr/bin", "/bin", str(self.own.program.parent)
+        # NVIDIA installs its compiler there, and leaves it to each user to extend the PATH.
+        self._search += [CUDA_PROGRAMS] if Path(CUDA_PROGRAMS).is_dir() else []
 
     def versions(self) -> list[str]:
         """Return the versions of the Pythons that are still there."""
