@@ -1,3 +1,4 @@
+# ruff: noqa: F811
 """On both tiers, a global set keeps its order, and no two calls draw the same from a global generator."""
 
 import copy
@@ -12,8 +13,8 @@ import pytest
 from joblib import Parallel, delayed, parallel_config
 
 import noria.joblib  # noqa: F401
-from noria import LocalExecutor, NativeExecutor, Pool, RepeatedRandomNumbers, RunChanged
-from tests.native.jails import require_jail
+from noria import Pool, RepeatedRandomNumbers, RunChanged
+from tests.client.differences.tiers import executor, opened, tier  # noqa: F401
 
 DICE = random.Random(1)
 ROLL = random.Random(2).choice
@@ -32,25 +33,6 @@ class Study:
 
 
 STUDY = Study()
-
-
-def opened(tier, **options):
-    if tier == "sandbox":
-        return LocalExecutor(1, **options)
-    require_jail()
-    # A worker keeps a module's generator, so only a new process starts from the copy again.
-    return NativeExecutor.local(1, max_tasks_per_child=1, **options)
-
-
-@pytest.fixture(scope="module", params=["sandbox", pytest.param("native", marks=pytest.mark.long)])
-def tier(request):
-    return request.param
-
-
-@pytest.fixture(scope="module")
-def executor(tier):
-    with opened(tier) as executor:
-        yield executor
 
 
 def sample(count):

@@ -15,7 +15,7 @@ from joblib import Parallel, delayed, parallel_config
 import noria.joblib  # noqa: F401
 from noria.functions.capture.state.sent_globals import order_digests
 from noria.work.carried.set_guest import orders_in, with_orders
-from tests.client.differences.test_sent_globals import executor, opened, tier  # noqa: F401
+from tests.client.differences.tiers import executor, opened, tier  # noqa: F401
 
 KEPT = None
 

@@ -9,12 +9,24 @@ import pytest
 from noria import NativeExecutor, RunChanged
 from noria.jail.protocol.calls import split_input
 from noria.native.local import LocalJob
-from tests.client.resume.test_set_orders import Named, listed
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.long
 
 STEP = 1
+
+
+@dataclass(frozen=True)
+class Named:
+    number: int
+    name: str = "a text that the hash ignores"
+
+    def __hash__(self):
+        return self.number
+
+
+def listed(members):
+    return list(members)
 
 
 @dataclass
