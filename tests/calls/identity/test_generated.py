@@ -6,7 +6,7 @@ from tests.calls.cases import FIRST_NUMBER, all_cases, write_case
 from tests.calls.identity.probe import TIERS
 from tests.calls.identity.programs import differences, run, with_comments
 from tests.calls.paths import NO_PATH
-from tests.calls.refusals import may_be_told
+from tests.calls.refusals import is_allowed
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -33,8 +33,9 @@ def faults_of(folder, cases):
     assert [one["result"] for one in before] != [one["result"] for one in after]
     for case, old, new, other in zip(cases, before, after, moved, strict=True):
         for tier in TIERS:
-            # State that stays behind, with a warning, cannot change a result.
-            if old["result"] != new["result"] and old[tier] == new[tier] and not may_be_told(tier, case):
+            # State that stays behind cannot change a result.
+            stays = any(is_allowed(tier, case, outcome) for outcome in ("refused", "warned"))
+            if old["result"] != new["result"] and old[tier] == new[tier] and not stays:
                 yield f"{tier}, {case.name}: the change is missed"
             if changed := differences(new[tier], other[tier]):
                 yield f"{tier}, {case.name}: the move changes {changed}"
