@@ -149,16 +149,15 @@ class TestCalls:
         assert executor.submit(abs, -1).result(PATIENCE) == 1
 
     @pytest.mark.long
-    def test_only_a_local_map_copies_its_function_before_it_reads_the_items(self, executor):
+    def test_a_map_copies_its_function_after_it_has_read_the_items(self, executor):
         table = {"a": "before"}
 
         def keys():
             yield "a"
             table["a"] = "after"
 
-        expected = "before" if isinstance(executor, LocalExecutor) else "after"
         with pytest.warns(SandboxWarning, match="as an argument"):
-            assert list(executor.map(lambda key: table[key], keys())) == [expected]
+            assert list(executor.map(lambda key: table[key], keys())) == ["after"]
 
     def test_sizes_and_functions_are_checked_at_once(self, executor):
         with pytest.raises(ValueError, match=r"chunksize must be >= 1\."):
