@@ -7,6 +7,7 @@ import tempfile
 import time
 import warnings
 from concurrent.futures import wait
+from types import SimpleNamespace
 
 import joblib
 import pytest
@@ -115,8 +116,10 @@ def test_a_long_log_is_shown_to_its_end(make, capsys):
 
 
 @pytest.mark.long
-def test_logs_change_no_receipt_and_a_repeated_run_prints_nothing_twice(capsys):
+def test_logs_change_no_receipt_and_a_repeated_run_prints_nothing_twice(capsys, monkeypatch):
     python_runtime()
+    # The time is an input of these units.
+    monkeypatch.setattr("noria.functions.preludes.clock.time", SimpleNamespace(time_ns=lambda: 2 * 10**18))
     ended = []
     for logs in (False, True):
         with LocalExecutor(1, logs=logs, seed=1) as executor:
