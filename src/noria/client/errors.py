@@ -26,7 +26,11 @@ class UnitFailed(Error):
         Fuel burned.
     log
         Text printed before the failure.
+    stdout
+        All that a native command has written to its standard output. It is empty for other calls.
     """
+
+    stdout = b""
 
     def __init__(self, message: str, function: str, status: Status, fuel: int, log: str) -> None:
         super().__init__(message)
@@ -37,7 +41,7 @@ class UnitFailed(Error):
 
     def __reduce__(self) -> tuple[object, ...]:
         """Support pickling between the user's processes."""
-        return type(self), (*self.args, self.function, self.status, self.fuel, self.log)
+        return type(self), (*self.args, self.function, self.status, self.fuel, self.log), vars(self)
 
 
 class OutOfFuel(UnitFailed):

@@ -16,7 +16,7 @@ from noria.jail.folder import WORK
 from noria.jail.process import TICK_SECONDS, Jail, JailBroken
 from noria.jail.protocol.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
 from noria.jail.protocol.notes import SIGNALLED
-from noria.jail.protocol.outputs import pack_output
+from noria.jail.protocol.outputs import pack_failure, pack_output
 from noria.jail.salvage.tails import tail_lines
 from noria.jail.waiting import WaitingClock
 from noria.native.bootstrap.saves import VARIABLE
@@ -92,6 +92,7 @@ class Exchange:
         self.used = b""
         """The data of the worker's frame USED, if it has come."""
         self.log = b""
+        self._stdout = bytearray()
         self.notes = b""
         """The node's lines for the end of the log."""
         self._tails: bytes | None = None
@@ -114,6 +115,11 @@ class Exchange:
     def is_client_away(self) -> bool:
         """Whether the call has waited so long for its client that it gives way to other work."""
         return self.is_running and self._waiting is not None and self._waiting.is_away
+
+    def failure(self, reason: bytes) -> bytes:
+        """Return a failed call's output. A command keeps its stdout, since diff, say, reports by failing."""
+        # A function's stdout is the beginning of an encoded value, and a submitted script's goes to its log.
+        return pack_failure(reason, self._stdout if self._call.command and not self._call.driver else b"")
 
     def read_tails(self) -> None:
         """Add the ends of a failed call's text files to its log, once."""
@@ -194,7 +200,7 @@ class Exchange:
         self.is_running = True
         self.has_left_files = True
         self._jail.send(payload)
-        stdout = bytearray()
+        stdout = self._stdout
         kinds = frames.STDOUT, frames.LOG, frames.SIGNALLED, frames.BEAT, frames.USED, frames.ENDED
         while (frame := self._receive(*kinds))[0] != frames.ENDED:
             if frame[0] == frames.SIGNALLED:

@@ -25,7 +25,7 @@ from noria.jail.project.handle import ProjectChangesTooLarge
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.joined import JoinedRun
 from noria.jail.protocol.notes import LARGE_HOME, miss_line
-from noria.jail.protocol.outputs import split_result, spooled, with_checkpoint
+from noria.jail.protocol.outputs import pack_failure, split_result, spooled, with_checkpoint
 from noria.jail.protocol.project import ProjectLink
 from noria.jail.restarts import AWAY, CallRestarts
 from noria.jail.run import Ended, Run
@@ -161,7 +161,7 @@ class OpenJail:
             self.watch.check(order.spool.stat().st_size if order.spool.exists() else 0, order.allowed_bytes)
 
         has_failed = ended.status != Status.OK or ended.has_raised
-        earlier = split_result(ended.status, ended.output)[1]
+        stdout, earlier = split_result(ended.status, ended.output)
         try:
             files = server.end(order.spool, tick, earlier)
         except (ProjectChangesTooLarge, LimitReached) as error:
@@ -169,7 +169,8 @@ class OpenJail:
                 error if isinstance(error, LimitReached) else LimitReached(Status.OUTPUT_LIMIT, str(error))
             )
             if not has_failed:
-                return replace(ended, status=limit.status, output=limit.reason.encode()), False
+                output = pack_failure(limit.reason.encode(), stdout if order.call.command else b"")
+                return replace(ended, status=limit.status, output=output), False
             # The first failure matters more, and so does its checkpoint.
             with suppress(FileNotFoundError):
                 os.truncate(order.spool, sum(earlier.chunks.values()))
@@ -255,9 +256,8 @@ class OpenJail:
             exchange.read_tails()
             usage = watch.usage.finish(exchange.used) if exchange.used else watch.usage.interrupt()
             exchange.notes += usage.line()
-            return Ended(
-                limit.status, limit.reason.encode(), exchange.whole_log, exchange.milliseconds
-            ), False
+            output = exchange.failure(limit.reason.encode())
+            return Ended(limit.status, output, exchange.whole_log, exchange.milliseconds), False
         exchange.notes += watch.usage.finish(exchange.used).line()
         is_reusable = watch.rest()
         if not is_reusable:
@@ -265,7 +265,7 @@ class OpenJail:
         has_raised = status == Status.OK and not exchange.has_succeeded
         ended = Ended(
             status,
-            output,
+            output if status == Status.OK else exchange.failure(output),
             exchange.whole_log,
             exchange.milliseconds,
             has_raised,

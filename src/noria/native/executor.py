@@ -477,6 +477,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         ----------
         argv
             The program and its arguments, which no shell reads. A `pathlib.Path` travels with the call.
+            If it fails, the error's ``stdout`` has its standard output.
         nonce
             Up to 32 bytes that make the call resumable: a later job that submits the same command, files and
             limits with this nonce gets the result that a miner has kept, and does not pay again.

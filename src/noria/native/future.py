@@ -29,7 +29,7 @@ from noria.jail.declared import LISTING
 from noria.jail.folder import LINKS_LOST
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.notes import LARGE_HOME, REFUSED, ZONED
-from noria.jail.protocol.outputs import has_folder, is_kept, split_output, split_result
+from noria.jail.protocol.outputs import has_folder, is_kept, split_failure, split_output, split_result
 from noria.market.requester.errors import NoAgreement
 from noria.market.requester.lifecycle.warnings import ConnectionTrouble
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -438,7 +438,7 @@ class NativeFuture(NetworkFuture[T]):
             if may_split and not is_own_fault:
                 # Halving the chunk would pay for the failing call a dozen times.
                 raise NeedsOwnUnit
-            stated = split_result(outcome.status, outcome.output)[0]
+            stated, printed, _ = split_failure(outcome.output)
             reason = printable(stated[:REASON_BYTES].decode(errors="replace"))
             peak_bytes = self.peak_memory_bytes or 0
             if outcome.status == Status.MEMORY_LIMIT and peak_bytes > call.memory_bytes:
@@ -452,6 +452,7 @@ class NativeFuture(NetworkFuture[T]):
                 name=self._name, reason=reason, seconds=call.seconds, checkpoint=call.checkpoint
             )
             failed = failure(self._name, outcome.status, outcome.fuel, 0, self._log, message=message)
+            failed.stdout = printed
             if outcome.status == Status.MEMORY_LIMIT and call.python:
                 failed.add_note(KEPT_MEMORY)
             files.discard((), failed)

@@ -11,6 +11,7 @@ from typing import Final
 from noria.client.logs.masking import masked
 from noria.functions.results.decode import has_raised
 from noria.jail.protocol.joined import CALLS_MAX, split_earlier
+from noria.jail.protocol.outputs import pack_failure, split_failure
 from noria.jail.protocol.project import REPORT, InvalidProjectMessage, ProjectReport, decode_project_report
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap.misses import KINDS, MISSED
@@ -73,8 +74,8 @@ def masked_output(status: Status, output: bytes, secrets: tuple[str, ...]) -> by
     if not secrets:
         return output
     if status != Status.OK:
-        reason, separator, manifest = output.partition(b"\0")
-        return masked(reason, secrets) + separator + manifest
+        reason, stdout, manifest = split_failure(output)
+        return pack_failure(masked(reason, secrets), masked(stdout, secrets), manifest)
     end = 4 + int.from_bytes(output[:4], "little")
     stdout = output[4:end]
     prints = None

@@ -220,7 +220,7 @@ class CommandMap:
                 stdout = future.result()
                 files = tuple(future.files)
             except _PAID as error:
-                stdout = b""
+                stdout = error.stdout if isinstance(error, UnitFailed) else b""
                 files = ()
                 failure = error
             cost, log = (str(future.cost), future.log) if future.settled else (None, "")

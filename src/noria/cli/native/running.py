@@ -114,7 +114,7 @@ def ending_printer(*, as_json: bool, with_log: bool = True) -> Callable[[Line, E
 
 
 def _print_report(line: Line, ending: Ending) -> None:
-    result = output_fields(ending.stdout) if ending.error is None else {"error": ending.error}
+    result = output_fields(ending.stdout) | ({} if ending.error is None else {"error": ending.error})
     details = {"log": ending.log, "files": ending.files, "cost_wei": ending.cost_wei}
     if ending.kept is not None:
         details["kept"] = ending.kept
@@ -122,11 +122,10 @@ def _print_report(line: Line, ending: Ending) -> None:
 
 
 def _print_ending(line: Line, ending: Ending, *, with_log: bool = True) -> None:
-    if ending.error is None:
-        stdout = ending.stdout
-        print_output(stdout.decode(errors="backslashreplace").encode() if sys.stdout.isatty() else stdout)
-        if with_log:
-            show_log(ending.log.encode())
+    stdout = ending.stdout
+    print_output(stdout.decode(errors="backslashreplace").encode() if sys.stdout.isatty() else stdout)
+    if with_log and ending.error is None:
+        show_log(ending.log.encode())
 
 
 def _has_unread_input() -> bool:

@@ -43,7 +43,8 @@ FUEL_PER_CORE_SECOND: Final = 10**10
 """The fuel that a reserved core costs in a second, whether the call uses it or not."""
 FOLDER_BYTES_MAX: Final = 16 << 30
 STDOUT_BYTES_MAX: Final = BLOB_BYTES_MAX
-OUTPUT_BYTES_MAX: Final = 4 + STDOUT_BYTES_MAX + MANIFEST_BYTES_MAX
+OUTPUT_BYTES_MAX: Final = STDOUT_BYTES_MAX + MANIFEST_BYTES_MAX + (8 << 10)
+"""The last term leaves room for the lengths, and for the reason of a failure."""
 HEADER_BYTES_MAX: Final = 128 << 10
 CORES_MAX: Final = 1024
 MEMORY_BYTES_MIN: Final = 64 << 20

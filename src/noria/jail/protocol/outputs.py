@@ -1,4 +1,4 @@
-"""The output of a native call: its stdout and its new files, or why it has failed and its checkpoint."""
+"""The output of a native call: its stdout and its new files, and the reason if it has failed."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ from noria.work.units.receipts import Status
 
 KEPT: Final = "~kept/"
 """Goes before the files of ``keep_on_failure``. It sorts after any checkpoint, and so ends their spool."""
+_PRINTED: Final = b"stdout"
+"""Goes before a failed command's stdout. No manifest begins like this."""
 
 
 def pack_output(stdout: bytes | bytearray, files: Folder) -> bytes:
@@ -35,15 +37,31 @@ def split_result(status: Status, output: bytes) -> tuple[bytes, Folder]:
     """Act like `split_output`, but return the reason and the checkpoint if the status is not OK."""
     if status == Status.OK:
         return split_output(output)
-    reason, _, manifest = output.partition(b"\0")
+    reason, _, manifest = split_failure(output)
     return reason, _parse(manifest) if manifest else EMPTY_FOLDER
+
+
+def pack_failure(reason: bytes, stdout: bytes | bytearray, manifest: bytes = b"") -> bytes:
+    """Return the output of a call with any other status than OK."""
+    printed = (_PRINTED, len(stdout).to_bytes(4, "little"), stdout) if stdout else ()
+    return b"".join((reason, b"\0", *printed, manifest)) if stdout or manifest else reason
+
+
+def split_failure(output: bytes) -> tuple[bytes, bytes, bytes]:
+    """Return the arguments of `pack_failure` for an untrusted output."""
+    reason, _, rest = output.partition(b"\0")
+    if not rest.startswith(_PRINTED):
+        return reason, b"", rest
+    start = len(_PRINTED) + 4
+    end = start + int.from_bytes(rest[len(_PRINTED) : start], "little")
+    return reason, rest[start:end], rest[end:]
 
 
 def with_checkpoint(status: Status, output: bytes, checkpoint: Folder) -> bytes:
     """Return a call's output with other files, such as a failed call's checkpoint and kept files."""
     if status == Status.OK:
         return pack_output(split_output(output)[0], checkpoint)
-    return output.partition(b"\0")[0] + b"\0" + checkpoint.manifest
+    return pack_failure(*split_failure(output)[:2], checkpoint.manifest)
 
 
 def is_checkpoint(files: Folder, call: Call) -> bool:

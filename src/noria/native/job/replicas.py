@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
 
-from noria.jail.protocol.outputs import split_result
+from noria.jail.protocol.outputs import pack_failure, split_failure, split_result
 from noria.jail.protocol.project import (
     RETURNED,
     ProjectReport,
@@ -18,6 +18,7 @@ from noria.market.requester.errors import NoAgreement
 from noria.native.result import NativeResult, report_in
 from noria.work.errors import MalformedResult
 from noria.work.files.source import ChunkUnavailable
+from noria.work.units.receipts import Status
 
 
 class NativeDisagreement(NoAgreement):
@@ -42,7 +43,7 @@ def do_agree(results: Sequence[NativeResult], *, has_project: bool) -> bool:
     """Return whether replicas have the same status, output, files and changes. It may read their spools."""
     if len({(each.status, each.output) for each in results}) == 1:
         return True
-    return has_project and len(set(map(_effect, results))) == 1
+    return len({_effect(each) if has_project else _ending(each) for each in results}) == 1
 
 
 def disagreement(miners: str, results: tuple[NativeResult, ...]) -> NativeDisagreement:
@@ -67,11 +68,20 @@ def disagreement(miners: str, results: tuple[NativeResult, ...]) -> NativeDisagr
     return NativeDisagreement(message, results)
 
 
+def _ending(result: NativeResult) -> tuple[Status, bytes]:
+    """Return the status and the output, without the stdout that a limit has cut at a point of chance."""
+    if result.status in (Status.OK, Status.FAILED):
+        return result.status, result.output
+    reason, _, manifest = split_failure(result.output)
+    return result.status, pack_failure(reason, b"", manifest)
+
+
 def _effect(result: NativeResult) -> Hashable:
     """Return all that a result does on this machine, apart from the files' times."""
     if (report := _report(result)) is None:
-        return result.status, result.output
+        return _ending(result)
     text, folder = split_result(result.status, result.output)
+    printed = split_failure(result.output)[1] if result.status == Status.FAILED else b""
     returned = {each.path.encode(): each.chunks for each in folder.entries}
     changes = []
     for change in sorted(report.changes, key=lambda each: (each.path, each.kind)):
@@ -79,7 +89,7 @@ def _effect(result: NativeResult) -> Hashable:
         source = returned.get(RETURNED.encode() + change.source) if has_content else change.source
         changes.append((change.path, change.kind, source, change.mode))
     others = tuple(each for each in folder.entries if not each.path.startswith(RETURNED))
-    return result.status, text, others, tuple(changes)
+    return result.status, text, printed, others, tuple(changes)
 
 
 def _report(result: NativeResult) -> ProjectReport | None:
