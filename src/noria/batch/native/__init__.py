@@ -11,7 +11,7 @@ Terms:
 
 The flow:
 
-- `lines` plans the calls, and `running` opens the `record` and the job.
+- `lines` plans the calls, `placeholders` fills their commands, and `running` opens the `record` and the job.
 - `map` submits the due lines, records their endings, and delivers these in the order of the lines.
 - `detached` stores what a later command needs after ``--detach``, and `collecting` gives those results.
 

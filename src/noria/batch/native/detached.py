@@ -49,7 +49,7 @@ class RunTerms(msgspec.Struct, frozen=True):
     labels: tuple[str, ...]
     options: dict[str, int | float | str | tuple[str, ...] | None]
     conda: str = ""
-    """The digest of the conda environment."""
+    """See `NativeCommand.environment_id`."""
 
 
 DIFFERENCES: Final = {
@@ -63,7 +63,7 @@ DIFFERENCES: Final = {
     "pins": "other --packages",
     "labels": "other --labels",
     "options": "other limits or options for each call",
-    "conda": "another environment of --conda",
+    "conda": "other --env, or another environment of --conda",
 }
 
 

@@ -1,26 +1,37 @@
-"""The calls of a command: one for each line of the ``--map`` file, which replaces ``{}``."""
+"""The calls of a command: one for each line of ``--map``, or for each combination of several lists."""
 
 from __future__ import annotations
 
 import hashlib
 import io
+import itertools
+import math
+import os
+import re
+import shlex
 import sys
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from noria.batch.inputs.encodings import read_text
 from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
+from noria.batch.native.placeholders import CommandTemplate
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.batch.unit_io import STDIO
 from noria.jail.protocol.calls import MEMORY_BYTES_MIN, Call, pack_header
+from noria.native.commands.variables import refuse_missed
 from noria.primitives.errors import BadArgument, bad_argument
 
 PLACEHOLDER: Final = "{}"
 _PADDING: Final = " \t\n\xa0\ufeff\x1a"
 """Invisible characters at a line's ends. Joined files repeat their byte-order mark, and DOS ends with ^Z."""
+_NULL_SEPARATED: Final = re.compile(r"(?!(?s:.*)\n\0)[^\0\ufffd]+\0[^\ufffd]*")
+"""UTF-8 with null characters. In UTF-16, one would follow each line's end."""
+COMBINATIONS_MAX: Final = 1_000_000
+"""All lines are planned in memory, and a few short lists can give billions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,54 +42,91 @@ class Line:
     text: str | None = None
     repeat: int = 0
     """The number of equal lines above it."""
+    variant: str = ""
+    """The values of the placeholders, unless `text` is the only one. ``{#}`` changes if the line moves."""
+    words: tuple[str, ...] = field(default=(), compare=False)
+    """The command; empty in the stored lines of releases up to 0.8.0, which only replaced ``{}``."""
 
     @property
     def key(self) -> str:
         """Identifies the line in later runs, wherever it then stands in the file."""
-        return hashlib.sha256(f"{self.repeat} {self.text or ''}".encode()).hexdigest()[:32]
+        return hashlib.sha256(f"{self.repeat} {self.text or ''}{self.variant}".encode()).hexdigest()[:32]
 
     def command(self, template: Sequence[str]) -> tuple[str, ...]:
         """Return the program and the arguments of this line."""
-        return tuple(word if self.text is None else word.replace(PLACEHOLDER, self.text) for word in template)
+        return self.words or tuple(word.replace(PLACEHOLDER, self.text or PLACEHOLDER) for word in template)
 
     def __str__(self) -> str:
         return "the command" if self.text is None else f"line {self.number} ({self.text[:60]})"
 
 
 def plan_lines(
-    template: Sequence[str], map_file: str | None, encoding: str | None, reporter: BatchReporter = QUIET
+    template: Sequence[str],
+    map_files: Sequence[str],
+    encoding: str | None = None,
+    reporter: BatchReporter = QUIET,
+    *,
+    is_null_separated: bool = False,
+    variables: Container[str] = (),
 ) -> list[Line]:
-    """Return all calls, or raise `BadArgument` or `InputError` if one of them could not be sent."""
-    has_placeholder = any(PLACEHOLDER in word for word in template)
+    """Return all calls, given the names of their `variables`. The last list varies fastest.
+
+    Raise `BadArgument` or `InputError` if a call could not be sent, or would not do what its user means.
+    """
     if not template[0]:
         raise BadArgument("the command is empty: write it after --")
-    if map_file is None and has_placeholder:
+    if map_files.count(STDIO) > 1:
+        raise BadArgument("only one --map can read standard input: save the other list in a file")
+    lines, code = [Line()], [*template]
+    if map_files:
+        filler = CommandTemplate(template, len(map_files))
+        lines = list(_combine(filler, [_read(name, encoding, is_null_separated) for name in map_files]))
+        # A line that is only text names no variable, but it may name a script.
+        code += (text for line in lines if (text := line.text) and (filler.runs_lines or text[-3:] == ".sh"))
+    elif any(PLACEHOLDER in word for word in template):
         reporter.warn("the command gets {} as it stands: add --map FILE if its lines should replace that")
-    if map_file is not None and not has_placeholder:
-        raise BadArgument(
-            "the command has no {}, so every line of --map would run the same: write {} where the line "
-            "belongs, and -- before the command"
-        )
-    lines = [Line()] if map_file is None else _read(map_file, encoding)
     for line in lines:
+        program = (command := line.command(template))[0]
+        first, space, _ = program.strip().partition(" ")
+        # A program that only the miners have may lie in a folder with a space in its name.
+        if space and not os.path.lexists(program) and (first[0] != "/" or os.path.isfile(first)):  # noqa: PTH113
+            remedy = f"sh -c {shlex.quote(' '.join(template)):.200}"
+            raise BadArgument(f"no shell reads {program!r:.100}: write -- {remedy}")
         with bad_argument(ValueError, prefix=f"{line} cannot be sent: "):
-            pack_header(Call(1, MEMORY_BYTES_MIN, 1, bytes(32), line.command(template)))
+            pack_header(Call(1, MEMORY_BYTES_MIN, 1, bytes(32), command))
+    refuse_missed(code, variables)
     return lines
 
 
-def _read(map_file: str, given_encoding: str | None) -> list[Line]:
+def _combine(template: CommandTemplate, lists: Sequence[Mapping[int, str]]) -> Iterator[Line]:
+    if len(lists) > 1 and (count := math.prod(map(len, lists))) > COMBINATIONS_MAX:
+        raise InputError(f"the lists give {count:,} calls, but at most {COMBINATIONS_MAX:,} fit: split one")
+    numbers = lists[0] if len(lists) == 1 else itertools.count(1)
+    seen: Counter[str] = Counter()
+    for number, values in zip(numbers, itertools.product(*(each.values() for each in lists)), strict=False):
+        words, used = template.fill(values, number)
+        text = " ".join(values)
+        yield Line(number, text, seen[text], "" if template.is_plain else "\0".join(["", *used]), words)
+        seen[text] += 1
+
+
+def _read(map_file: str, encoding: str | None, is_null_separated: bool) -> dict[int, str]:
+    """Return the items of a list that are not empty, by their numbers."""
     name = "standard input" if map_file == STDIO else map_file
     with sys.stdin.buffer if map_file == STDIO else Path(map_file).open("rb") as file:
         data = file.read(LINE_BYTES_MAX + 1)
     if len(data) > LINE_BYTES_MAX:
         raise InputError(f"{name} is longer than {LINE_BYTES_MAX >> 20} MiB: split it")
-    rows = io.StringIO("".join(read_text(io.BytesIO(data), name, given_encoding)), newline=None)
-    lines: list[Line] = []
-    seen: Counter[str] = Counter()
-    for number, row in enumerate(rows, start=1):
-        if text := row.strip(_PADDING):
-            lines.append(Line(number, text, seen[text]))
-            seen[text] += 1
-    if not lines:
+    if is_null_separated:
+        try:
+            rows: Iterable[str] = data.decode(encoding or "utf-8").split("\0")
+        except (UnicodeError, LookupError) as error:
+            raise InputError(f"{name} cannot be read ({error}): correct it, or set --encoding") from None
+    elif encoding is None and _NULL_SEPARATED.fullmatch(data.decode(errors="replace")):
+        raise InputError(f"{name} has null characters between its items, as from find -print0: add --null")
+    else:
+        text = "".join(read_text(io.BytesIO(data), name, encoding))
+        rows = (row.strip(_PADDING) for row in io.StringIO(text, newline=None))
+    if not (items := {number: row for number, row in enumerate(rows, start=1) if row}):
         raise InputError(f"{name} has no lines: write one for each call")
-    return lines
+    return items

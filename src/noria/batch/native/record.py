@@ -69,7 +69,7 @@ class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
     """With ``--mirror``, the folder in which the calls work. Their results may hold its name."""
     packages: tuple[str, ...] = ()
     conda: str = ""
-    """The digest of the conda environment."""
+    """See `NativeCommand.environment_id`."""
     has_view: bool = False
     """Whether the calls see the project. `files` then covers only what that lacks."""
 
@@ -195,7 +195,7 @@ def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
         lost = [pin for pin in earlier.packages if pin not in run.packages]
         return f"from --packages with {', '.join(lost)[:300]}" if lost else "from fewer --packages"
     if earlier.conda != run.conda:
-        return "from another lock or other variables of --conda" if earlier.conda else "without --conda"
+        return "from other --env, or another lock of --conda" if earlier.conda else "without --conda or --env"
     return "from other --files, or from before a change to them"
 
 

@@ -42,6 +42,7 @@ from noria.jail.protocol.calls import FOLDER_BYTES_MAX
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
 from noria.market.requester.inside import current_grant
 from noria.native.commands.packages import pinned_versions
+from noria.native.commands.variables import CommandVariables
 from noria.native.conda.lock_files import LockedEnvironment
 from noria.native.connections.option import owner_list
 from noria.native.dependencies.requirements import PackageResolver
@@ -78,6 +79,8 @@ class NativeCommand:
         The Python packages whose programs and modules the command gets.
     conda
         The conda environment whose programs the command gets.
+    variables
+        The variables of ``--env``.
     labels
         The labels that a miner's machine must have.
     options
@@ -102,6 +105,7 @@ class NativeCommand:
     mirror: bool | None = field(default=None, kw_only=True)
     packages: Sequence[str] = field(default=(), kw_only=True)
     conda: LockedEnvironment = field(default_factory=LockedEnvironment, kw_only=True)
+    variables: CommandVariables = field(default_factory=CommandVariables, kw_only=True)
     labels: Sequence[str] = field(default=(), kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
@@ -114,6 +118,11 @@ class NativeCommand:
     def connect(self) -> tuple[str, ...]:
         """The destinations in their canonical form."""
         return tuple(map(str, owner_list(self.options.connect).entries))
+
+    @property
+    def environment_id(self) -> str:
+        """What tells the results of another conda environment or other variables apart."""
+        return self.conda.digest + self.variables.digest
 
     @cached_property
     def sees_project(self) -> bool:
@@ -204,7 +213,7 @@ def _run_lines(
                 folder,
                 files_id,
                 pins,
-                command.conda.digest,
+                command.environment_id,
                 is_prepaid=terms is not None,
                 may_miss=FileNotSent.__name__ in Allowed.of(job.options.get("allow")),
             )
@@ -406,7 +415,7 @@ def _terms(command: NativeCommand, folder: UnitFolder, files_id: bytes, pins: tu
         pins,
         tuple(command.labels),
         cast("dict[str, Any]", command.options.keywords()),
-        command.conda.digest,
+        command.environment_id,
     )
 
 
@@ -426,6 +435,8 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         "mirror": command.mirror,
         "packages": command.packages,
         "conda": command.conda,
+        "env": command.variables.env,
+        "secrets": command.variables.secrets,
         "max_running": job.options.get("max_running") or least_limit,
         "allow": job.options.get("allow", ()),
         "progress": False,

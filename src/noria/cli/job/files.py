@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from noria.batch.program import is_program
-from noria.cli.run.file_options import MAP_HELP, FilesOption, OutputDirOption, WritesOption
+from noria.cli.run.file_options import FilesOption, MapOption, OutputDirOption, WritesOption, only_map
 from noria.primitives.errors import BadArgument
 
 
@@ -28,16 +28,7 @@ class Files:
         list[str] | None,
         typer.Argument(help="With --native, the command's arguments.", metavar="[ARGUMENT]..."),
     ] = None
-    map_file: Annotated[
-        str | None,
-        typer.Option(
-            "--map",
-            "-m",
-            metavar="FILE",
-            help=MAP_HELP,
-            show_default="one call without arguments",
-        ),
-    ] = None
+    map_files: MapOption = None
     function: Annotated[
         str, typer.Option("--function", "-f", metavar="NAME", help="Script function to call.")
     ] = "main"
@@ -66,6 +57,11 @@ class Files:
     ] = None
 
     @property
+    def map_file(self) -> str | None:
+        """The first list of ``--map``. Only a command may have several."""
+        return self.map_files[0] if self.map_files else None
+
+    @property
     def path(self) -> Path:
         """The script or the program."""
         return Path(self.script)
@@ -78,7 +74,7 @@ class Files:
                 "an installed command, unverified, with --native"
             )
         of_scripts = {
-            "--map": self.map_file is not None,
+            "--map": only_map(self.map_files) is not None,
             "--function": self.function != "main",
             "--confidential": has_rule,
         }

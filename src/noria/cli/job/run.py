@@ -127,7 +127,9 @@ def run(
     calls write arrive in `--output-dir`, and overwrite nothing.
 
     **With `--native`**, members of your group run the command after `--`, and nothing verifies the results. A
-    line of `--map` replaces `{}` in its arguments. With `--output-dir`, repeat the command to resume.
+    line of `--map` replaces `{}` in its arguments, and `{.}`, `{/}`, `{//}`, `{/.}` and `{#}` work as in GNU
+    parallel. Several `--map` give all combinations, as `{1}`, `{2}` and so on. A line is always text, except
+    in `sh -c {}`. With `--output-dir`, repeat the command to resume.
     With `--detach`, the command returns once the miners have all calls. Repeat it, or run `noria job
     collect`, to get the results. Only `noria job cancel` ends such a job.
 

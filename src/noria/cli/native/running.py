@@ -26,6 +26,7 @@ from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import comma_separated
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
+from noria.native.commands.variables import CommandVariables, parse_variables
 from noria.native.conda import CondaLocks, source_of
 from noria.native.limits import NativeCallOptions, kept_paths
 from noria.node.logs import configure_logging
@@ -50,13 +51,17 @@ def run_command(
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
     show_command_warnings()
     template = (files.script, *(files.arguments or ()))
-    lines = plan_lines(template, files.map_file, encoding, TERMINAL)
+    variables = parse_variables(native.env or ())
     locks = CondaLocks(files.output_dir and files.output_dir / NAME, is_local=is_local)
     try:
         kept = kept_paths(native.keep_on_failure)
         conda = locks.environment(source_of(native.conda), has_gpus=bool(native.gpus))
     except InvalidOption as error:
         raise BadArgument(error.for_flag()) from None
+    given = {*variables, *dict(conda.variables), *(("CONDA_PREFIX",) if conda.lock else ())}
+    lines = plan_lines(
+        template, files.map_files or (), encoding, TERMINAL, is_null_separated=native.null, variables=given
+    )
     command = NativeCommand(
         template,
         lines,
@@ -66,6 +71,7 @@ def run_command(
         mirror=native.mirror,
         packages=native.packages or (),
         conda=conda,
+        variables=CommandVariables.of(variables),
         labels=comma_separated(native.labels),
         options=NativeCallOptions(
             cores_per_call=native.cores_per_call,

@@ -53,11 +53,25 @@ def parse_allow(names: list[str] | None) -> Allowed:
         raise BadArgument(error.for_flag()) from None
 
 
-MAP_HELP: Final = (
-    "Call the function once per JSON line, JSON array element, table row or line of a plain list. Arrays "
-    "give positional arguments; objects and rows give keyword arguments; any other value is a single "
-    "argument. Use - for standard input."
-)
+def only_map(names: list[str] | None) -> str | None:
+    """Return a script's ``--map``, or raise `BadArgument` if it has several."""
+    if names and len(names) > 1:
+        raise BadArgument("a script takes one --map: write a table with a row for each combination")
+    return names[0] if names else None
+
+
+MapOption: TypeAlias = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--map",
+        "-m",
+        metavar="FILE",
+        help="Call the function once per JSON line, JSON array element, table row or line of a plain list. "
+        "Arrays give positional arguments; objects and rows give keyword arguments; any other value is a "
+        "single argument. Use - for standard input.",
+        show_default="one call without arguments",
+    ),
+]
 EncodingOption: TypeAlias = Annotated[
     str | None,
     typer.Option(

@@ -30,6 +30,8 @@ SECRET: Final = re.compile(
 URL_WITH_PASSWORD: Final = re.compile(r"://[^/:@\s]*:([^/@\s]+)@")
 LENGTH_MIN: Final = 6
 """A shorter value, such as ``true``, occurs in any call by chance."""
+SECRET_HASH_BYTES: Final = 2
+"""So short a hash overlooks one change in 65,536, but fits too many guesses to reveal a token."""
 WORD_LENGTH_MAX: Final = 15
 NAMES_IN_CODE: Final = (b"password", b"passwd", b"secret", b"secrets")
 """Ordinary code has ``password=password`` and ``password=secrets.token_hex()``."""
@@ -37,11 +39,12 @@ NAMES_IN_CODE: Final = (b"password", b"passwd", b"secret", b"secrets")
 
 def secret_variables() -> dict[str, str]:
     """Return the variables of this process that hold secrets."""
-    return {name: value for name, value in os.environ.items() if _is_secret(name, value)}
+    return {name: value for name, value in os.environ.items() if is_secret(name, value)}
 
 
 @lru_cache(maxsize=1024)
-def _is_secret(name: str, value: str) -> bool:
+def is_secret(name: str, value: str) -> bool:
+    """Return whether a variable holds a secret."""
     if URL_WITH_PASSWORD.search(value) or credential_in(os.fsencode(value)):
         return True
     # A variable such as KEY_FILE only says where a secret is.

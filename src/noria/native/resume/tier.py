@@ -16,6 +16,7 @@ from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.zones import zone_label
+from noria.functions.capture.secret_values import SECRET_HASH_BYTES
 from noria.jail.protocol.outputs import split_output
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap import torch_modes
@@ -33,9 +34,6 @@ from noria.work.reports import split_prints
 if TYPE_CHECKING:
     from noria.client.resume.run import ResumeSession
     from noria.native.native_calls import NativeCalls
-
-SECRET_BYTES: Final = 2
-"""So short a hash overlooks one change in 65,536, but fits too many guesses to reveal a token."""
 
 
 def open_tier(native: NativeCalls, run: ResumeSession) -> NativeTier:
@@ -61,7 +59,7 @@ class NativeTier:
         self._native = native
         self._identities = NativeIdentities(native)
         self._secrets = {
-            f"the secret {name}": blake3(salt + f"{name}={value}".encode())[:SECRET_BYTES].hex()
+            f"the secret {name}": blake3(salt + f"{name}={value}".encode())[:SECRET_HASH_BYTES].hex()
             for name, value in native.setup.secrets.items()
         }
 
