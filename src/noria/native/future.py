@@ -38,7 +38,7 @@ from noria.native.commands.packages import warn_of_missing_packages
 from noria.native.connections.refusals import add_notes, connection_problems, failure_notes
 from noria.native.connections.repeats import warn_of_repeat
 from noria.native.files.declared import save_outputs
-from noria.native.files.failed_files import save_kept_files, tail_notes
+from noria.native.files.failed_files import folder_notes, save_kept_files, tail_notes
 from noria.native.job.replicas import ReplicasOutdated
 from noria.native.reports import CallReport, returned_name
 from noria.native.result import NativeResult
@@ -453,6 +453,8 @@ class NativeFuture(NetworkFuture[T]):
             )
             failed = failure(self._name, outcome.status, outcome.fuel, 0, self._log, message=message)
             failed.stdout = printed
+            if call.command and not call.project:
+                add_notes(failed, folder_notes(failed.log, files.source))
             if outcome.status == Status.MEMORY_LIMIT and call.python:
                 failed.add_note(KEPT_MEMORY)
             files.discard((), failed)

@@ -25,7 +25,7 @@ from noria.client.files.errors import FileNotSent
 from noria.market.requester.errors import NoAgreement
 from noria.native.connections.refusals import NOTE_START
 from noria.native.executor import NativeExecutor
-from noria.native.files.failed_files import ALL_KEPT_START, KEPT_START, TAIL_START
+from noria.native.files.failed_files import ALL_KEPT_START, FOLDER_START, KEPT_START, TAIL_START
 from noria.native.future import NativeFuture
 from noria.native.retries.outcome import RAN_ON
 from noria.primitives.errors import OperationError
@@ -281,7 +281,7 @@ def _details_of(error: Exception) -> Iterator[str]:
     for row in error.log.splitlines()[-LOG_LINES:] if isinstance(error, UnitFailed) else ():
         yield one_line(f"| {row[:LINE_LENGTH]}")
     for note in getattr(error, "__notes__", ()):
-        if note.startswith((NOTE_START, RAN_ON)):
+        if note.startswith((NOTE_START, RAN_ON, FOLDER_START)):
             yield one_line(note.replace("connect=", "--connect"))
         elif note.startswith(TAIL_START):
             yield from note.splitlines()

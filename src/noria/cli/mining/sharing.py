@@ -13,6 +13,7 @@ from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import Size, parse_memory
 from noria.node.config import READ_MB_PER_SECOND_MAX, WORKERS_MAX, check_naming
 from noria.node.errors import InvalidSetting
+from noria.operate.miner.options import CORES_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.machine.availability import is_idle
@@ -21,6 +22,10 @@ from noria.primitives.machine.share import check_share
 from noria.primitives.system import require_linux
 
 _option: Final = partial(typer.Option, rich_help_panel="Sharing the machine")
+CoresOption = Annotated[
+    int | None,
+    _option(min=0, max=CORES_MAX, help="Cores for jobs.", show_default="all but one; 1 in a local network"),
+]
 HoursOption = Annotated[
     str | None,
     _option(

@@ -133,5 +133,7 @@ def checked_timestamp(timestamp: int, parent: int) -> int:
     if timestamp < parent:
         raise InvalidTimestamp(f"timestamp {timestamp} is lower than previous block's timestamp, {parent}")
     if timestamp > TIMESTAMP_MAX:
-        raise InvalidTimestamp(f"timestamp {timestamp} is too far: block times end at {TIMESTAMP_MAX}")
+        raise InvalidTimestamp(
+            f"timestamp {timestamp} is too far: give seconds, not milliseconds, up to {TIMESTAMP_MAX}"
+        )
     return timestamp

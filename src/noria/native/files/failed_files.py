@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from noria.client.errors import LINE_LENGTH
+from noria.client.errors import LINE_LENGTH, LOG_LINES
 from noria.client.files.kept import new_folder, write_fitting
 from noria.client.files.output import Streamed, saved_names
+from noria.client.files.places import CREATED, paths_of
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.notes import TAIL, TAIL_FILES, TAIL_LINES
 from noria.jail.protocol.outputs import KEPT, is_kept
 from noria.native.reports import CallReport
 from noria.primitives.text import one_line
+from noria.work.files.paths import PATH_BYTES_MAX
 from noria.work.files.source import ChunkUnavailable, FolderSource
 
 TAIL_START: Final = "The end of its file "
 KEPT_START: Final = "The files of keep_on_failure "
+FOLDER_START: Final = "The call did not get your folder "
 ALL_KEPT_START: Final = "The call's files "
 """With these, the command line finds the notes among an error's others."""
+_NOT_FOUND: Final = re.compile(r"No such file or directory|Directory nonexistent")
+_FOLDER: Final = re.compile(r"(?<![\w./-])(?:\./)?(\w[\w./-]{0,200})/")
 
 
 def tail_notes(report: CallReport) -> list[str]:
@@ -33,6 +40,18 @@ def tail_notes(report: CallReport) -> list[str]:
         "\n| ".join([f"{TAIL_START}{path}:", *lines[-TAIL_LINES:]])
         for path, lines in list(files.items())[:TAIL_FILES]
     ]
+
+
+def folder_notes(log: str, sent: FolderSource | None) -> list[str]:
+    """Return a note if a command's last errors name a file in a folder that has stayed on this machine."""
+    present = paths_of(sent.folder) if sent else frozenset[str]()
+    return [
+        f"{FOLDER_START}{name}/: if it writes there, name that in writes= (--writes {name}/), and if it "
+        f"reads there, in files= (--files {name})"
+        for error in filter(_NOT_FOUND.search, log.splitlines()[-LOG_LINES:])
+        for name in _FOLDER.findall(error[:PATH_BYTES_MAX])
+        if not {name, f"{CREATED}/{name}"} & present and os.path.isdir(name)  # noqa: PTH112
+    ][:1]
 
 
 def save_kept_files(returned: FolderSource | None, call: Call) -> tuple[Path | None, str]:
