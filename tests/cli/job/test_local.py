@@ -53,6 +53,19 @@ def test_what_only_miners_give_is_refused(option):
 
 
 @pytest.mark.long
+def test_a_command_gets_its_variables_and_prints_a_failed_line_in_its_place(monkeypatch):
+    require_jail()
+    monkeypatch.setenv("API_TOKEN", "correct-horse")
+    options = (*RUN, "--native", "--output-dir", "out", "--map", "lines.jsonl", "--env", "API_TOKEN")
+    command = ("--", "sh", "-c", "echo {} $RATE; echo token $API_TOKEN >&2; test {} = 3")
+    done = noria(*options, "--env", "RATE=5", *command)
+    assert (done.returncode, done.stdout) == (1, "2 5\n3 5\n"), done
+    assert "token *************" in done.stderr
+    assert not any(b"correct-horse" in each.read_bytes() for each in Path("out").rglob("*") if each.is_file())
+    assert_one_line_error(noria(*options, "--env", "RATE=6", *command), 2, "other --env")
+
+
+@pytest.mark.long
 def test_a_command_runs_in_the_jail_and_resumes():
     require_jail()
     options = ("--native", "--files", "a", "--output-dir", "out", "--map", "lines.jsonl")

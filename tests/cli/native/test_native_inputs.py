@@ -41,7 +41,7 @@ def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, no_node: str
 def test_a_line_is_the_text_of_one_argument(form: str) -> None:
     Path("map.txt").write_bytes(SAVED[form])
     template = ("show", "{}", "--to={}.{}")
-    lines = plan_lines(template, "map.txt", None)
+    lines = plan_lines(template, ["map.txt"])
     assert [line.command(template) for line in lines] == [("show", t, f"--to={t}.{t}") for t in TEXTS]
     assert len({line.key for line in lines}) == len(TEXTS)
 
@@ -51,10 +51,10 @@ def test_a_line_is_the_text_of_one_argument(form: str) -> None:
     [
         (b"\n \n", "has no lines"),
         ("Zoë\n".encode("cp1252"), "--encoding cp1252"),
-        (b"a fine line\nand a\0null\n", "line 2 has a null character"),
+        (b"a fine line\nand a\0null\n", "add --null"),
         (b"1\n" + b"x" * 200_000, "line 2 .* at most 131,072 bytes"),
         (b"\xed\xa0\x80", "line 1 is not UTF-8"),
-        (b"1\x002\x003\x00", "line 1 has a null character"),
+        (b"1\x002\x003\x00", "add --null"),
         ("1\n2\n".encode("utf-16-le"), "--encoding utf-16-le"),
         ("12".encode("utf-16")[:-1], "is not UTF-16"),
     ],
@@ -63,7 +63,7 @@ def test_a_line_is_the_text_of_one_argument(form: str) -> None:
 def test_a_bad_map_is_refused_whole(data: bytes, words: str) -> None:
     Path("map.txt").write_bytes(data)
     with pytest.raises(OperationError, match=words):
-        plan_lines(("echo", "{}"), "map.txt", None)
+        plan_lines(("echo", "{}"), ["map.txt"])
 
 
 @pytest.mark.slow
@@ -81,6 +81,10 @@ def test_a_bad_map_is_refused_whole(data: bytes, words: str) -> None:
         ("--native --output-dir . -- true", "--output-dir"),
         ("--native --files missing -- true", "--files names 'missing'"),
         ("script.py --time-limit 1h", "--time-limit needs --native"),
+        ("script.py --env A=1", "--env needs --native"),
+        ("script.py --map map.txt --map map.txt", "a script takes one --map"),
+        ("--native --map - --map - -- echo {}", "only one --map can read standard input"),
+        ("--native --env NEVER_SET -- true", "not set here"),
         ("script.py more", "unexpected extra argument 'more'"),
     ],
 )

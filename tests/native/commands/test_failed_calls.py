@@ -2,6 +2,7 @@
 
 import json
 import os
+import pickle
 import shutil
 from pathlib import Path
 from unittest.mock import Mock
@@ -11,13 +12,15 @@ import pytest
 from noria import NativeExecutor, OutOfFuel, ProgramFailed
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.notes import TAIL, connection_lines
-from noria.jail.protocol.outputs import is_salvage
+from noria.jail.protocol.outputs import is_salvage, pack_failure
 from noria.jail.salvage import tails
 from noria.jail.salvage.tails import TAIL_BYTES, tail_lines
 from noria.native.files.failed_files import save_kept_files, tail_notes
+from noria.native.job.replicas import do_agree
 from noria.native.limits import NativeCallOptions, kept_paths
 from noria.native.reports import CallReport
 from noria.primitives.errors import InvalidOption
+from noria.work.units.receipts import Status
 from tests.cli.command import noria
 from tests.native.jails import require_jail, source_of
 
@@ -125,6 +128,28 @@ def test_kept_files_plant_no_code_and_leave_room_on_the_disk(tmp_path, monkeypat
 
 
 @pytest.mark.slow
+def test_a_failed_command_keeps_its_standard_output_and_names_a_folder_that_stayed_here():
+    require_jail()
+    Path("results").mkdir()
+    with NativeExecutor.local(mirror=False, secrets={"TOKEN": SECRET}, checkpoint="state") as executor:
+        text = r"seq 20000; printf '\0%s' $TOKEN; echo 1 > new; mv new state; echo 1 > results/a"
+        failed = executor.submit_command(["sh", "-c", text])
+        late = executor.options(time_limit=2).submit_command(["sh", "-c", "echo begun; sleep 100"])
+    rows = "".join(f"{number}\n" for number in range(1, 20001))
+    assert pickle.loads(pickle.dumps(failed.exception())).stdout == f"{rows}\0{'*' * len(SECRET)}".encode()
+    assert failed.checkpoint.read_text() == "1\n"
+    assert "--writes results/" in "".join(failed.exception().__notes__)
+    assert isinstance(late.exception(), OutOfFuel)
+    assert late.exception().stdout == b"begun\n"
+
+
+@pytest.mark.parametrize("has_project", [False, True])
+@pytest.mark.parametrize("status", [Status.FAILED, Status.OUT_OF_FUEL])
+def test_replicas_must_print_the_same_unless_a_limit_has_ended_them(status, has_project):
+    results = [Mock(status=status, output=pack_failure(b"why", text), files=None) for text in (b"1", b"12")]
+    assert do_agree(results, has_project=has_project) == (status == Status.OUT_OF_FUEL)
+
+
 def test_every_kind_of_failure_shows_the_log_and_keeps_the_named_files():
     def train():
         Path("logs/train.log").write_text(f"no access with {os.environ['TOKEN']}\n")

@@ -73,6 +73,7 @@ BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for 
         ("dependencies:\n", "lists no package"),
         ("dependencies:\n  -numpy\n", "no list after `dependencies:` in line 2"),
         ("dependencies:\n  - a\n    - b\n", "several lines in line 2"),
+        ('[workspace]\nchannels = ["conda-forge"]\n', "pixi workspace export"),
         ("dependencies:\n\t- a\n", "no valid YAML in line 2"),
         ("name:\xa0x\ndependencies:\n - a\n", "no-break spaces"),
         ("dependencies: [a]\ndependencies: [b]\n", "repeats `dependencies:` in line 2"),
