@@ -60,7 +60,7 @@ def test_the_past_and_the_far_future_are_refused_by_name() -> None:
         InvalidTimestamp, match="timestamp 999 is lower than previous block's timestamp, 1000"
     ):
         clock.next_timestamp(1_000, 999)
-    with pytest.raises(InvalidTimestamp, match="too far"):
+    with pytest.raises(InvalidTimestamp, match="too far: give seconds"):
         clock.set_next(TIMESTAMP_MAX + 1, parent=1)
     with pytest.raises(InvalidTimestamp, match="cannot go back by 5 s"):
         clock.increase(-5)

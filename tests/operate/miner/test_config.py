@@ -138,6 +138,8 @@ def test_a_members_options_and_its_owner_change_the_same_file(folder, capsys, mo
         noria_here(capsys, "network", "up", "--dir", folder, "--no-native", "--hours", "18-8").returncode == 0
     )
     assert FILE.read_text() == 'job_workers = 3\nhours = "18-8"\n'
+    assert noria_here(capsys, "network", "up", "--dir", folder, "--cores", "2").returncode == 0
+    assert load_member(folder).settings["job_workers"] == 2
     FILE.write_text("")
     assert load_member(folder).settings == {}
     FILE.write_text("hours =")
