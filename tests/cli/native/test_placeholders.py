@@ -101,7 +101,8 @@ def test_a_line_arrives_in_a_shell_as_text(shell: str, code: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "code", ["eval echo {}", 'sh -c "echo {}"', "echo {} | sh", "echo $(({}))", "cat <<'E'\n{}\nE", "e ${a:-{}}"]
+    "code",
+    ["eval echo {}", 'sh -c "echo {}"', "echo {} | sh", "echo $(({}))", "cat <<'E'\n{}\nE", "e ${a:-{}}"],
 )
 def test_only_an_ordinary_line_may_stand_where_quoting_cannot_protect_it(code: str) -> None:
     command = f"bash -lc {shlex.quote(code)}"

@@ -68,7 +68,9 @@ SYMPY_CORE: Final = "sympy.core.basic"
 """It leads to more than `SOURCE_BYTES_MAX`, so a walk need not spend seconds to find that out."""
 
 NEEDS_NATIVE: Final = re.compile(r"compiled (code|extension|modules)|^(subprocess|multiprocessing|ctypes)\b")
-NATIVE: Final = ". NativeExecutor and Pool(native=True) run compiled packages and programs, but verify nothing"
+NATIVE: Final = (
+    ". NativeExecutor and Pool(native=True) run compiled packages and programs, but verify nothing"
+)
 """Added only to the message, because reasons and remedies are part of units' inputs."""
 
 

@@ -8,15 +8,15 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from noria.client.files.report import FileReport
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.functions.capture.origins import CannotTravel
-from noria.functions.zones import zone_label
 from noria.functions.capture.secret_values import SECRET_HASH_BYTES
+from noria.functions.zones import zone_label
 from noria.jail.protocol.outputs import split_output
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap import torch_modes

@@ -21,13 +21,11 @@ from noria.client.files.inputs.trees import CACHE, LINK_LEAVES, Tree, amount_of,
 from noria.client.files.inputs.withheld import IGNORE_FILE, UNLIST, WITHHELD_STAY
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WHOLE, WrittenPlaces
-from noria.functions.capture.analysis.variables import SET_BY_OTHERS, WITHOUT_EFFECT, WORKERS_OWN
 from noria.functions.capture.origins import CannotTravel
-from noria.functions.preludes.call_setup import call_setup
 from noria.hosting.services.client.packages import ChosenPackages, choose_packages
 from noria.hosting.services.client.programs import ServiceCommand, ServiceCommandReader
 from noria.hosting.version import CannotHost
-from noria.jail.protocol.calls import FOLDER_BYTES_MAX, JAILS_VARIABLES
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX
 from noria.native.commands.sbatch import read_request
 from noria.native.commands.slurm_advice import SlurmLinesIgnored, lacks_index
 from noria.native.commands.variables import missed_variables, parse_variables
