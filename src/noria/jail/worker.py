@@ -446,8 +446,9 @@ class Worker:
         log, sent = b"", 0.0
         is_signalled = False
         postponed = 0.0
+        forwarded = time.monotonic()
         while True:
-            wait = 0 if code is not None else LOG_SECONDS if log else None
+            wait = 0 if code is not None else LOG_SECONDS if log or self.unsent else None
             if wait is None and signal_at is not None:
                 wait = max(0, min(SUSPENSION_SECONDS / 4, signal_at - time.monotonic()))
             if wait is None and HAS_PROJECT:
@@ -471,7 +472,7 @@ class Worker:
                 if not data:
                     sources.remove(source)
                 elif source == self.stdout:
-                    self.forward(data)
+                    self.unsent += framed(STDOUT, data)
                 elif source == self.log:
                     log = clip(log + quoter.quote(data))
                 elif source == self.reports:
@@ -499,15 +500,13 @@ class Worker:
             if log and (is_over or time.monotonic() > sent + LOG_SECONDS):
                 send(self.node, LOG, log)
                 log, sent = b"", time.monotonic()
+            # A short output goes with a short call's end. A longer call may be killed at its time limit.
+            is_due = self.unsent and code is None and time.monotonic() > forwarded + LOG_SECONDS
+            if is_due or len(self.unsent) > SHORT_BYTES:
+                self.node.sendall(self.unsent)
+                self.unsent, forwarded = b"", time.monotonic()
             if is_over:
                 return code
-
-    def forward(self, stdout: bytes) -> None:
-        """Send a piece of the output, unless it is so short that it can wait for the call's end."""
-        self.unsent += framed(STDOUT, stdout)
-        if len(self.unsent) > SHORT_BYTES:
-            self.node.sendall(self.unsent)
-            self.unsent = b""
 
     def reap(self) -> int | None:
         """Collect the processes that have ended, and return the child's exit code if it is among them."""

@@ -1,1 +1,1 @@
-"""What only commands need: their packages and variables, and advice on scripts that were written for Slurm."""
+"""What only commands need: their packages and variables, and advice on scripts for Slurm."""
