@@ -109,10 +109,8 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
         pins = tuple(line.removeprefix(PIP_PIN) for line in text.split("\n") if line.startswith(PIP_PIN))
         return CondaRecipe(_specs(line for line in lines if line != EXPLICIT), is_explicit=True, pip=pins)
     if any(re.match(r"\[(tool\.pixi\.)?(workspace|project|dependencies)\]", line) for line in lines):
-        raise RecipeError(
-            "is TOML, which Noria does not read: name an environment.yml. For pixi, write one with "
-            "`pixi workspace export conda-environment environment.yml`"
-        )
+        export = "pixi workspace export conda-environment environment.yml"
+        raise RecipeError(f"is TOML: name an environment.yml, as from `{export}`")
     sections = _mapping(_document(text))
     if "dependencies" not in sections:
         raise RecipeError(
