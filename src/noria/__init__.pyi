@@ -91,6 +91,7 @@ from noria.market.enclaves.evidence import EnclaveProof as EnclaveProof
 from noria.market.enclaves.rule import EnclaveRule as EnclaveRule
 from noria.market.enclaves.rule import InvalidRule as InvalidRule
 from noria.market.requester.errors import BudgetSpent as BudgetSpent
+from noria.market.requester.errors import CallCancelled as CallCancelled
 from noria.market.requester.errors import JobClosed as JobClosed
 from noria.market.requester.errors import JobError as JobError
 from noria.market.requester.errors import JobNotOpened as JobNotOpened

@@ -162,7 +162,7 @@ def test_leaving_the_interpreter_is_not_a_success(executor: LocalExecutor) -> No
     future = executor.submit(leaves_at_once)
     with pytest.raises(ProgramFailed, match=r"within .*leaves_at_once: good \\x1b\[31mbye"):
         future.result(PATIENCE)
-    assert future.log == "good \\x1b[31mbye", "text from elsewhere steers no terminal"
+    assert future.log == "good bye", "text from elsewhere steers no terminal"
 
 
 @pytest.mark.parametrize("status", [status for status in Status if status != Status.OK])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from noria.primitives.errors import Error
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.work.units.receipts import Status
 
 LOG_LINES: Final = 5
@@ -111,7 +111,7 @@ def failure(
     message: str = "",
 ) -> UnitFailed:
     """Return the error for a failed call or WebAssembly program, with the last lines of its log as a note."""
-    text = printable(log.decode("utf-8", errors="replace"))
+    text = log_text(log.decode("utf-8", errors="replace"))
     lines = [line[:LINE_LENGTH] for line in text.splitlines()[-LOG_LINES:]]
     last = lines[-1] if lines else "the log is empty"
     kind = KINDS.get(status, ProgramFailed)

@@ -13,7 +13,7 @@ from noria.client.logs.call_log import CallLog
 from noria.client.notebook.futures import ShownFuture
 from noria.client.returned_objects import second_input
 from noria.functions.preludes.file_setup import with_file_setup
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.units.receipts import Receipt
 from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord, WorkerPool
@@ -101,7 +101,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         """
         if self.record is None and (live := self._live_log) is not None:
             return live.text
-        return printable(self._known().log.decode("utf-8", errors="replace"))
+        return log_text(self._known().log.decode("utf-8", errors="replace"))
 
     @property
     def fuel(self) -> int:

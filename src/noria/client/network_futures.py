@@ -11,7 +11,7 @@ from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.notebook.futures import ShownFuture
 from noria.market.call_usage import usage_in
 from noria.market.requester.errors import UnitRefused
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.primitives.types import Wei
 from noria.work.files.source import ChunkUnavailable
 from noria.work.workers import Outcome, ProgramSource
@@ -71,7 +71,7 @@ class NetworkFuture(ShownFuture[T]):
         if (live := self.live_log) is not None:
             return live.text
         self._known()
-        return printable(self._log.decode("utf-8", errors="replace"))
+        return log_text(self._log.decode("utf-8", errors="replace"))
 
     @property
     def files(self) -> dict[str, bytes]:

@@ -26,7 +26,7 @@ from noria.native.result import masked_log, masked_output
 from noria.native.values.returned import appendix_of
 from noria.primitives.system import is_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.work.restore_guest import use_object
 from noria.work.units.receipts import Status
 from noria.work.watch_guest import use_watched
@@ -86,10 +86,10 @@ class NativeRemote(Remote):
         output = masked_output(ended.status, ended.output, secrets)
         ended = replace(ended, output=output)
         report = CallReport.parse(masked_log(ended.log, secrets))
-        log = printable(report.text.decode(errors="replace"))
+        log = log_text(report.text.decode(errors="replace"))
         print_as_own(log, NATIVE_WARNING)
         if ended.status != Status.OK:
-            reason = printable(ended.output.decode(errors="replace"))
+            reason = log_text(ended.output.decode(errors="replace"))
             raise ProgramFailed(f"{self!r} ended its jail: {reason}", repr(self), ended.status, 0, log)
         stdout, files = split_output(ended.output)
         if files.entries != appendix_of(files).entries:

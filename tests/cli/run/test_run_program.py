@@ -298,7 +298,7 @@ def test_a_terminal_shows_progress_and_escapes_control_characters(
     assert code == 0
     assert "echo.wasm" in shown
     assert "\x1b[31m" not in shown
-    assert shown.count("red \\x1b[31m alert") == 2
+    assert shown.count("red  alert") == 2
     given.write_bytes(DATA)
     code, shown = on_a_terminal(str(folder / "echo.wasm"), "-i", str(given), environment=environment)
     assert code == 1

@@ -21,7 +21,7 @@ from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 
 app = typer.Typer()
 UnitOption = Annotated[
@@ -62,7 +62,7 @@ def logs(
     found, values = _receipts(number, unit)
     by_unit = unit_logs(found, without_reports if values["native"] else bytes)
     for unit_id, log in by_unit.items():
-        text = "\n".join(f"{unit_id.hex()[:8]}  {line}" for line in printable(log).splitlines())
+        text = "\n".join(f"{unit_id.hex()[:8]}  {line}" for line in log_text(log).splitlines())
         CliOutput(text, {"unit": unit_id.hex(), "log": log}).print(as_json=json_output)
     if values["confidential"]:
         note("the logs of a confidential job are not stored: see its results, or future.log")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from noria.batch.unit_io import file_writer
 from noria.batch.units import STATUS_NAMES
 from noria.primitives.errors import OperationError
-from noria.primitives.text import printable
+from noria.primitives.text import log_text, printable
 from noria.work.units.receipts import Status
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ def print_output(data: bytes) -> None:
             raise OperationError(
                 f"cannot print {len(data)} bytes of binary output to a terminal: use --output FILE"
             ) from None
-        sys.stdout.write(printable(text))
+        sys.stdout.write(log_text(text))
         if text and not text.endswith("\n"):
             sys.stdout.write("\n")
     else:
@@ -143,7 +143,7 @@ def show_log(log: bytes) -> None:
     if not log:
         return
     text = log.decode(errors="replace")
-    sys.stderr.write(printable(text) if sys.stderr.isatty() else text)
+    sys.stderr.write(log_text(text) if sys.stderr.isatty() else text)
     if not text.endswith("\n"):
         sys.stderr.write("\n")
     sys.stderr.flush()

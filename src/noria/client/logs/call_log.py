@@ -8,7 +8,7 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.lines import LineSplitter, after_gap, decode_start
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.work.units.logs import GAP, LOG_BYTES_MAX, LogBuffer, clip, gap_bytes
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class CallLog:
         """The log so far, with control characters escaped. Above 64 KiB, it lacks its middle."""
         # The last line may be the start of one that is not for the user.
         cleaned = self._publisher.clean(self._clipped + b"\n")
-        return printable(decode_start(cleaned.removesuffix(b"\n"))[0])
+        return log_text(decode_start(cleaned.removesuffix(b"\n"))[0])
 
     # ------------------------------------------------------------ sources
 

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.work.units.logs import gap_note
 
 LINE_BYTES_MAX: Final = 64 << 10
@@ -77,7 +77,7 @@ class LineSplitter:
     def _lines(self, text: str) -> list[str]:
         lines = text.split("\n")
         if not text.replace("\n", " ").replace("\t", " ").isprintable():
-            lines = [_shown(line) for line in self._thinned(lines)]
+            lines = [log_text(line) for line in self._thinned(lines)]
         # A bar's final state may have been returned already, before its line ended.
         is_repeated = bool(self._bar) and lines[:1] == [self._bar]
         self._bar = ""
@@ -100,8 +100,4 @@ class LineSplitter:
         return is_due
 
     def _state(self) -> str:
-        return _shown(decode_start(self._unfinished)[0]) if b"\r" in self._unfinished else ""
-
-
-def _shown(line: str) -> str:
-    return printable(line.rstrip("\r").rpartition("\r")[2].replace(CURSOR_UP, ""))
+        return log_text(decode_start(self._unfinished)[0]) if b"\r" in self._unfinished else ""

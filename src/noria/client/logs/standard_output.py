@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from noria.client.errors import TooMuchPrinted, UnitFailed
 from noria.client.maps.chunks import LongCallFailed
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.primitives.voice import warn
 from noria.work.carried.print_guest import BYTES_MAX
 
@@ -122,7 +122,7 @@ class UnitPrints:
 def _write(stream: Any, data: bytes) -> None:
     if _is_terminal(stream) or is_notebook(stream):
         # A miner's control characters must not reach a screen.
-        text = printable(data.replace(b"\r\n", b"\n").decode(errors="backslashreplace"))
+        text = log_text(data.decode(errors="backslashreplace"))
         # A progress bar replaces a terminal's stream while it is shown, and keeps the lines above itself.
         stream = sys.stdout if _is_terminal(stream) and _is_terminal(sys.stdout) else stream
         stream.write(text)

@@ -30,7 +30,7 @@ from noria.functions.captured import Arguments
 from noria.market.call_usage import usage_in
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.hashes import blake3
-from noria.primitives.text import printable
+from noria.primitives.text import log_text
 from noria.primitives.types import Wei
 from noria.primitives.voice import warn
 from noria.work.files.manifest import EMPTY_FOLDER
@@ -195,7 +195,7 @@ class ReusedFuture(ShownFuture[Any]):
     @property
     def log(self) -> str:
         """The unit's printed output, with control characters escaped."""
-        return printable(marked(self._printed, LOG_BYTES_MAX).decode("utf-8", errors="replace"))
+        return log_text(marked(self._printed, LOG_BYTES_MAX).decode("utf-8", errors="replace"))
 
     @property
     def files(self) -> Mapping[str, bytes]:

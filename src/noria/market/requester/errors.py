@@ -78,6 +78,10 @@ class UnitRefused(JobError):
     """Every miner refused the unit, because of its input, fuel limit, files or runtime."""
 
 
+class CallCancelled(JobError):
+    """The job's owner has ended this call with ``noria job cancel``. The job's other calls go on."""
+
+
 class MinersUnreachable(JobStalled):
     """None of the job's miners has ever answered this machine."""
 

@@ -8,8 +8,11 @@ from typing import Final
 import msgspec
 
 from noria.market.call_usage import usage_in
+from noria.market.messages import NATIVE_PROGRAM
+from noria.market.requester.errors import plain_text
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
+from noria.work.units.receipts import Status
 
 STEPS_MAX: Final = 64
 FAILURES_MAX: Final = 20
@@ -17,6 +20,15 @@ FAILURES_MAX: Final = 20
 TEXT_MAX: Final = 200
 OTHERS: Final = "other failures"
 _FRAME: Final = re.compile(r'^[ |]*File "([^"\n]*)", line (\d+)', re.MULTILINE)
+
+
+def ending_of(result: VerifiedResult) -> str:
+    """Word a result's bad status, such as ``exit code 3``, ``signal SIGKILL`` or ``time limit``."""
+    if result.program == NATIVE_PROGRAM and result.status == Status.OUT_OF_FUEL:
+        return "time limit"
+    if result.program == NATIVE_PROGRAM and result.status == Status.FAILED:
+        return plain_text(result.output[:TEXT_MAX].partition(b"\0")[0].decode(errors="replace")) or "failed"
+    return result.status.name.lower().replace("_", " ")
 
 
 class Lane(msgspec.Struct):

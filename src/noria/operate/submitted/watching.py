@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import codecs
+import re
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -18,7 +19,7 @@ from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink, lin
 from noria.operate.submitted.records import command_for, folder_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
-from noria.primitives.text import one_line, printable
+from noria.primitives.text import log_text, one_line
 from noria.primitives.times import format_iso_time, format_time
 from noria.primitives.types import Address
 
@@ -180,8 +181,8 @@ class LogText:
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
 
     def of(self, piece: bytes) -> str:
-        """Return the next text. Progress bars return the carriage, which would let a host hide lines."""
-        return printable(self._decoder.decode(piece).replace("\r\n", "\n").replace("\r", "\n"))
+        """Return the next text. A progress line that an earlier piece has begun continues on a new line."""
+        return log_text(re.sub(r"\A\r(?!\n)", "\n", self._decoder.decode(piece)))
 
 
 def saved_log(record: ScriptRecord) -> Iterator[str]:
