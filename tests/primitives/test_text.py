@@ -24,7 +24,9 @@ def test_a_log_loses_its_styling_and_shows_other_codes(printed, shown):
 
 
 @pytest.mark.parametrize("clean", [log_text, printable, one_line])
-@pytest.mark.parametrize("text", ["👩\u200d🔬", "\u2764\ufe0f\u200d🔥", "\u0645\u06cc\u200c\u0631\u0648\u0645"])
+@pytest.mark.parametrize(
+    "text", ["👩\u200d🔬", "\u2764\ufe0f\u200d🔥", "\u0645\u06cc\u200c\u0631\u0648\u0645"]
+)
 def test_joined_emoji_and_persian_stay_whole(clean, text):
     assert clean(text) == text
 

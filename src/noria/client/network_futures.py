@@ -44,6 +44,9 @@ class NetworkFuture(ShownFuture[T]):
         self._log = b""
         self._is_stopping = False
         self._is_announced = False
+        self._abort_error: Exception | None = None
+        self.row_id = 0
+        """The id of its row in the job's table of calls, once the job knows the call."""
         self.turn: CallTurn | None = self.unit_files.take_turn()
         # The executor sets these before it returns the future.
         self.canceller: Callable[[WorkUnit], None] | None = None
@@ -129,6 +132,13 @@ class NetworkFuture(ShownFuture[T]):
         self._cancel_unit()
         return True
 
+    def _abort(self, error: Exception) -> None:
+        """End the call like `stop`, but with an error, because the program itself has not asked for that."""
+        if not (self.done() or self._is_stopping):
+            self._abort_error = error
+            self._is_stopping = True
+            self._cancel_unit()
+
     def cancelled(self) -> bool:
         """Return whether the call was cancelled or stopped."""
         if super().cancelled():
@@ -160,6 +170,11 @@ class NetworkFuture(ShownFuture[T]):
     @property
     def _result_bytes(self) -> int:
         return len(self._known().output)
+
+    @property
+    def _run_seconds(self) -> float | None:
+        """How long the last attempt has run, by its miners' word."""
+        return max((each.milliseconds / 1000 for each in self._known().replicas), default=None)
 
     @property
     def is_stopping(self) -> bool:
@@ -246,6 +261,8 @@ class NetworkFuture(ShownFuture[T]):
 
     def fail(self, error: BaseException) -> None:
         """Complete the future with an error."""
+        if self._abort_error is not None and isinstance(error, CancelledError):
+            error, self._is_stopping = self._abort_error, False
         self.unit = self.canceller = self._conclude = None
         self._end_turn()
         if self.live_log is not None:

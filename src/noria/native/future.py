@@ -27,7 +27,7 @@ from noria.client.network_futures import NetworkFuture
 from noria.jail.connections.repeats import REPEATED
 from noria.jail.declared import LISTING
 from noria.jail.folder import LINKS_LOST
-from noria.jail.protocol.calls import Call
+from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND, Call
 from noria.jail.protocol.notes import LARGE_HOME, REFUSED, ZONED
 from noria.jail.protocol.outputs import has_folder, is_kept, split_failure, split_output, split_result
 from noria.market.requester.errors import NoAgreement
@@ -203,6 +203,11 @@ class NativeFuture(NetworkFuture[T]):
         """The size of the output with its appendix."""
         result = self._known()
         return len(result.output) + appendix_of(split_result(result.status, result.output)[1]).size
+
+    @property
+    def _run_seconds(self) -> float | None:
+        """A receipt has the time of all joined calls. Each has its share of the fuel, unless it is free."""
+        return self.fuel / (self.priced_cores * FUEL_PER_CORE_SECOND) or self.cpu_seconds
 
     def cancel(self) -> bool:
         """Cancel the call if it waits for an attempt. A running attempt goes on, but is the last."""

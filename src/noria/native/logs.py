@@ -34,6 +34,7 @@ def native_publisher(logs: Logs, writer: LogWriter | None = None) -> LogPublishe
         restore=folders.original,
         warning_form=NATIVE_WARNING,
         reports_stdout=_reports_stdout,
+        long_call=lambda log: last[0] if (last := CallReport.parse(log).last_call) else None,
     )
 
 

@@ -70,7 +70,6 @@ from noria.primitives.types import Address, Wei
 from noria.primitives.voice import Once
 
 if TYPE_CHECKING:
-    from noria.client.network_futures import AnyNetworkFuture
     from noria.native.joining.joiner import Joiner
 
 AHEAD_PART: Final = 8
@@ -202,10 +201,6 @@ class NativeJobThread(JobThread):
     def _warn_of_sleepers(self, message: str) -> None:
         """Warn also beside a progress bar, which would not show that the wait may last for days."""
         self._warn(message, JobWaits)
-
-    def attach_log(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
-        """Give a unit the log of its future, before the job gets it."""
-        self._logs.attach(unit, owner)
 
     def deliver(self, call: Callable[[], None]) -> None:
         """Queue a call for the thread of the results."""

@@ -15,6 +15,11 @@ def per_core_hour(wei_per_fuel: int) -> str:
     return f"{short_amount(wei_per_fuel * FUEL_PER_CORE_SECOND * 3600)} per core-hour"
 
 
+def hours_text(hours: float) -> str:
+    """Format a number of core hours, with at least two digits unless it is below a third of a second."""
+    return f"{hours:,.1f}" if hours >= 1 else f"{hours:.2g}" if hours >= 1e-4 or not hours else "<0.0001"
+
+
 def count_of(number: int, thing: str) -> str:
     """Format a count with its noun, such as "1 unit" or "2 units"."""
     return f"{number:,} {thing}" + ("" if number == 1 else "s")

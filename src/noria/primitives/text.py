@@ -35,7 +35,9 @@ def mask_unprintable(text: str) -> str:
 def _replaced(text: str, replace: Callable[[str], str]) -> str:
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() or _SPELLING.match(text, at) else replace(c) for at, c in enumerate(text))
+    return "".join(
+        c if c.isprintable() or _SPELLING.match(text, at) else replace(c) for at, c in enumerate(text)
+    )
 
 
 def printable_json(text: str) -> str:

@@ -429,11 +429,15 @@ def test_receipts_and_logs(journal: JobJournal, run: Run) -> None:
     ]
     unit = claims[0].receipt.unit_id.hex()
     logs = run("logs")
-    assert logs.stdout.splitlines()[1] == f"{unit[:8]}  world"
+    assert logs.stdout.splitlines()[1] == f"[call 0: unit {unit[:8]}] world"
     assert "other" in logs.stdout
     assert "\x1b" not in logs.stdout
     one = run("logs", "5", "--unit", unit[:12], "--json")
-    assert json.loads(one.stdout) == {"unit": unit, "log": "hello\x1b[2J\nworld\n"}
+    assert json.loads(one.stdout) == {
+        "unit": unit,
+        "label": f"call 0: unit {unit[:8]}",
+        "log": "hello\x1b[2J\nworld\n",
+    }
     assert_one_line_error(run("logs", "--unit", "0xffff"), 2, "has no unit 0xffff")
     assert_one_line_error(run("receipts", "--unit", "xyz"), 2, "hexadecimal digits")
 

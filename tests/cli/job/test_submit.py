@@ -102,7 +102,8 @@ def test_a_script_runs_without_its_laptop_which_collects_its_files_and_money(lap
     await_log(laptop.host, "the script has ended")
     assert "step 1: [100, 101]" in laptop.output("logs", job, "--follow")
     assert "has ended with exit code 0" in unwrapped(laptop.output("show", job))
-    assert_one_line_error(laptop.run("show", job + 1), 2, "belongs to your script", f"noria job logs {job}")
+    assert_one_line_error(laptop.run("cancel", job + 1), 2, "belongs to your script", f"noria job logs {job}")
+    assert laptop.values("show", job + 1)["call_states"] == {"done": 3}
 
     assert "are back in your wallet" in laptop.output("collect", job, "--wait")
     assert Path("results/final.txt").read_text() == final_text(2)
@@ -113,7 +114,31 @@ def test_a_script_runs_without_its_laptop_which_collects_its_files_and_money(lap
 
     assert "no new files" in laptop.output("collect", job)
     assert "step 1: [100, 101]" in laptop.output("logs", job)
+    assert laptop.values("show", job)["call_states"] == {"done": 3}
     assert [row["script"]["exit_code"] for row in laptop.values("list")["jobs"]] == [0]
+
+
+@pytest.mark.long
+def test_the_owner_reads_and_cancels_one_call_of_a_script(laptop: Laptop) -> None:
+    Path("lines").write_text("900\n0\n")
+    words = (
+        "--map",
+        "lines",
+        "--memory",
+        "128MiB",
+        "--",
+        "sh",
+        "-c",
+        'echo "nap $0" >&2; sleep $0; echo up',
+        "{}",
+    )
+    job = laptop.submit("--", "noria", "job", "run", "--native", *words)
+    wait_for("its log", lambda: "] nap 900" in laptop.run("logs", job, "--line", 1).stdout, WAIT_SECONDS)
+    assert laptop.values("show", job)["call_table"][0]["state"] == "running"
+    assert "line 1 of job" in laptop.output("cancel", job, "--line", 1)
+    await_log(laptop.host, "exit code 1")
+    assert laptop.values("show", job)["call_states"] == {"cancelled": 1, "done": 1}
+    assert calls(laptop.host, "stopped") == 1
 
 
 @pytest.mark.soak

@@ -1,26 +1,31 @@
-"""Closes a job that another process runs, or that none runs any more."""
+"""Closes a job that another process runs, or that none runs any more, and cancels single calls."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final
 
 from noria.account.jobs.chain import Connect, look_up_on_chain, read_on_chain, settle
 from noria.account.jobs.recovery import OrphanedJob, close_orphaned_jobs
-from noria.account.jobs.store import FINAL_STATES, NETWORK_IS_GONE, node_of, wallet_of
+from noria.account.jobs.store import FINAL_STATES, NETWORK_IS_GONE, node_of, view_of, wallet_of
 from noria.account.providers.local_network import NoNode
 from noria.account.providers.network_access import RequesterAccess
 from noria.account.wallet import Wallet
 from noria.bindings.sending import TransactionSender
+from noria.market.requester.call_table import UNFINISHED, read_calls, split_selector
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import DELETED, DETACHED, JobJournal, StoredJob
+from noria.market.requester.journal import DELETED, DETACHED, JobJournal, StoredJob, opened
 from noria.market.requester.lifecycle.ending import ACTIVE_STATES, end_job
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 
 END_SECONDS: Final = 120.0
 """Longest time that `noria job cancel` waits for a job to end."""
+CALL_END_SECONDS: Final = 30.0
+CHOICES_MAX: Final = 8
 POLL_SECONDS: Final = 0.25
 POLL_BLOCK_SECONDS: Final = 5.0
 REFUND_WAIT_BLOCKS: Final = 64
@@ -49,6 +54,45 @@ async def cancel_job(node: str | None, journal: JobJournal, stored: StoredJob, c
         if stored.state in FINAL_STATES or await _is_closed_on_chain(node, stored, connect):
             return "the job has ended" if stored.number is None else f"job {stored.number} is {stored.state}"
     return await close_orphaned(node, journal, stored, connect)
+
+
+async def cancel_call(
+    journal: JobJournal, stored: StoredJob, selector: str, ask: Callable[[str], Awaitable[None]] | None = None
+) -> str:
+    """End one call of a running job, and return a sentence about it. See `read_calls` for the `selector`.
+
+    The job's process finds the request in the journal. For a submitted script, `ask` sends it to the host
+    instead, and updates the rows.
+
+    Raises
+    ------
+    OperationError, BadArgument
+        If not exactly one such call is unfinished, or it has not been cancelled.
+    """
+    if ask is None and (view := view_of(stored)) is not None and view.detached:
+        raise OperationError(f"a detached job ends only as a whole: `noria job cancel {stored.number}`")
+    number = split_selector(selector)[0]
+    found = read_calls(journal, stored, selector=selector).rows
+    if not (rows := [row for row in found if row.state in UNFINISHED]):
+        state = f"{found[0].name} is already {found[0].state}" if found else f"no call {number} is listed"
+        raise OperationError(f"{state}: `noria job show {stored.number} --all` lists the calls")
+    if len(rows) > 1:
+        keys = " or ".join(f"{number}@{row.id} for {one_line(row.text):.60}" for row in rows[:CHOICES_MAX])
+        raise BadArgument(f"{len(rows):,} unfinished calls have the number {number}: write {keys}")
+    key = f"{number}@{rows[0].id}"
+    if ask is None:
+        with opened(journal.path) as database:
+            database.execute("insert or ignore into cancellations values (?)", (key,))
+    end = time.monotonic() + CALL_END_SECONDS
+    while rows and rows[0].state in UNFINISHED and time.monotonic() < end:
+        await asyncio.sleep(POLL_SECONDS)
+        if ask is not None:
+            await ask(key)
+        rows = read_calls(journal, stored, selector=key).rows
+    if not rows or rows[0].state != "cancelled":
+        state = f"is {rows[0].state}" if rows else "has moved"
+        raise OperationError(f"the call is not cancelled, but {state}: see `noria job show {stored.number}`")
+    return f"{rows[0].name} of job {stored.number} is cancelled"
 
 
 async def _is_closed_on_chain(node: str | None, stored: StoredJob, connect: Connect) -> bool:

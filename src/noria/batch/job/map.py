@@ -16,7 +16,7 @@ from noria.batch.script import CallResult, decode_outcome, result_record
 from noria.client.network_executor import Executor
 from noria.client.network_futures import NetworkFuture
 from noria.functions.capture.scripts import ScriptFunction
-from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
+from noria.market.requester.errors import CallCancelled, NoAgreement, NoMachine, UnitRefused
 from noria.primitives.addresses import checksum_address
 from noria.work.guest.container import split
 from noria.work.units.ids import BlobId, UnitId, blob_id, unit_id
@@ -70,7 +70,7 @@ class ExecutorRunner(MapRunner):
         self._notes = notes
         self._protection = executor.job.view().confidential
         self.in_flight_max = IN_FLIGHT_MAX
-        self.failures = (NoAgreement, NoMachine, UnitRefused)
+        self.failures = (NoAgreement, NoMachine, UnitRefused, CallCancelled)
 
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Queue the unit."""

@@ -23,7 +23,7 @@ from noria.client.network_futures import NetworkFuture
 from noria.client.program_executor import ProgramExecutor
 from noria.client.random_streams import TooFewStreams
 from noria.market.messages import BLOB_BYTES_MAX
-from noria.market.requester.errors import JobError, NoAgreement, NoMachine, UnitRefused
+from noria.market.requester.errors import CallCancelled, JobError, NoAgreement, NoMachine, UnitRefused
 from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.text import one_line
 from noria.work.units.receipts import Status
@@ -203,7 +203,7 @@ def _write_result(
         output = future.result()
     except UnitFailed as error:
         status = error.status
-    except (NoAgreement, NoMachine, UnitRefused) as error:
+    except (NoAgreement, NoMachine, UnitRefused, CallCancelled) as error:
         return OperationError(f"{task.name}: not run: {error}")
     if status is Status.OK:
         if task.output is not None:

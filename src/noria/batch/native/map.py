@@ -22,7 +22,7 @@ from noria.batch.reporting import QUIET, REFRESH_SECONDS, BatchReporter
 from noria.batch.units import UnitNotOk
 from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
 from noria.client.files.errors import FileNotSent
-from noria.market.requester.errors import NoAgreement
+from noria.market.requester.errors import CallCancelled, NoAgreement
 from noria.native.connections.refusals import NOTE_START
 from noria.native.executor import NativeExecutor
 from noria.native.files.failed_files import ALL_KEPT_START, FOLDER_START, KEPT_START, TAIL_START
@@ -35,7 +35,7 @@ from noria.work.units.receipts import Status
 
 IN_FLIGHT_MAX: Final = 4096
 """Most calls queued or running at once."""
-_PAID: Final = (UnitFailed, NoAgreement, FileExistsError, FileNotSent)
+_PAID: Final = (UnitFailed, NoAgreement, FileExistsError, FileNotSent, CallCancelled)
 """The errors of a call that has run. Any other leaves the line's nonce in place."""
 
 

@@ -31,13 +31,14 @@ from noria.account.providers.local_network import NoNode
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import chain_values
 from noria.cli.job import submitted
-from noria.cli.job.options import JobArgument
-from noria.cli.job.report import describe_job, job_table, refund_notes
+from noria.cli.job.options import CallOption, JobArgument
+from noria.cli.job.report import describe_calls, describe_job, job_table, refund_notes
 from noria.cli.shared.columns import fitted
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access, stored_job_access
 from noria.cli.shared.output import CliOutput, fitted_note, fitted_warnings, warn
 from noria.client.disputes.stored import read_dispute_values
+from noria.market.requester.call_table import call_values, read_calls
 from noria.market.requester.journal import DELETED, DETACHED
 from noria.market.requester.status import Reason
 from noria.operate.submitted.watching import explain_script
@@ -100,25 +101,35 @@ async def _list_jobs(node: str | None, *, everything: bool, json_output: bool) -
         fitted_note(line)
 
 
-@command(app, "show", examples=["noria job show", "noria job show 12 --json"])
-async def show(number: JobArgument = None, node: NodeOption = None, json_output: JsonOption = False) -> None:
-    """Show a job's spending, progress, miners and disputes."""
+@command(app, "show", examples=["noria job show", "noria job show 12 --all --json"])
+async def show(
+    number: JobArgument = None,
+    everything: Annotated[bool, typer.Option("--all", help=f"List more than {LIST_LIMIT} calls.")] = False,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Show a job's spending, miners and disputes, and its calls, the running and failed ones first."""
     with fitted_warnings():
-        await _show(number, node, json_output=json_output)
+        await _show(number, node, None if everything else LIST_LIMIT, json_output=json_output)
 
 
-async def _show(number: int | None, node: str | None, *, json_output: bool) -> None:
+async def _show(number: int | None, node: str | None, count: int | None, *, json_output: bool) -> None:
     with opened_journal() as journal:
-        stored = await submitted.locate_job(journal, node, number)
+        stored = await submitted.locate_job(journal, node, number, for_calls=True)
         recall_names(stored.chain)
         disputed = await read_dispute_values(node, journal, [stored], requester_access)
         found, problem = await look_up_on_chain(node, stored, requester_access)
         stored = settle(journal, stored, found)
         values = job_values(stored) | failure_values(journal, stored, warn)
         values["usage"] = usage_values(journal, stored)
+        await submitted.update_calls(journal, stored, node)
+        counts, rows = read_calls(journal, stored, count=count)
+    values |= {"call_states": counts, "call_table": list(map(call_values, rows))}
     values |= {"chain": found and chain_values(found), "audits": audit_story(stored), "disputes": disputed}
     values |= await submitted.script_of(stored, node)
     text = describe_job(values | progress_values(stored) | {"waits": wait_sentences(stored)})
+    if rows and not json_output:
+        text += "\n\n" + describe_calls(values, is_cut=len(rows) == count)
     CliOutput(text, values, indent=2).print(as_json=json_output)
     if problem and not json_output:
         fitted_note(problem)
@@ -164,9 +175,9 @@ async def _explain(number: int | None, node: str | None) -> CliOutput:
     return CliOutput("\n".join(lines), values, indent=2)
 
 
-@command(app, "cancel", examples=["noria job cancel", "noria job cancel 12"])
-async def cancel(number: JobArgument = None, node: NodeOption = None) -> CliOutput:
-    """Cancel a job and recover its unspent budget.
+@command(app, "cancel", examples=["noria job cancel", "noria job cancel 12 --line 7"])
+async def cancel(number: JobArgument = None, call: CallOption = None, node: NodeOption = None) -> CliOutput:
+    """Cancel a job and recover its unspent budget, or cancel one of its calls.
 
     The miners stop and receive the amount they have earned. If a process is still running the job, it fails
     with an error. An orphaned job is closed directly on chain. So is a job of the wallet that this machine's
@@ -174,7 +185,10 @@ async def cancel(number: JobArgument = None, node: NodeOption = None) -> CliOutp
     first gets Ctrl-C, and its files can still be collected.
     """
     with opened_journal() as journal:
-        stored = await submitted.locate_job(journal, node, number)
+        stored = await submitted.locate_job(journal, node, number, for_calls=call is not None)
+        if call is not None:
+            text = await submitted.cancel_one(journal, stored, node, call)
+            return CliOutput(text, {"job": stored.number, "text": text})
         require_named(stored, number)
         if (output := await submitted.cancel(stored, node)) is not None:
             return output

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+import asyncio
+from typing import Annotated, Any, Final
 
 import typer
 
 from noria.account.jobs.store import detached_words, find_job, is_adopted, job_values, opened_journal
 from noria.account.machines.known import recall_names
-from noria.cli.job.options import JobArgument
+from noria.cli.job.options import CallOption, JobArgument
+from noria.cli.job.report import abridged
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption
 from noria.cli.shared.output import CliOutput, note
-from noria.client.logs.following import follow_entries
+from noria.client.logs.following import follow_entries, last_lines
 from noria.client.logs.publisher import labelled
-from noria.client.logs.store import LogEntry, read_entries
-from noria.client.receipts.stored import unit_logs, verified_receipt_values
-from noria.market.requester.journal_rows import StoredReceipt
+from noria.client.logs.store import LogEntry
+from noria.client.receipts.stored import verified_receipt_values
+from noria.market.requester.call_table import CallRow, call_values, read_calls, split_selector, unit_rows
+from noria.market.requester.journal import JobJournal, StoredJob
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount
@@ -24,17 +27,18 @@ from noria.primitives.errors import BadArgument
 from noria.primitives.text import log_text
 
 app = typer.Typer()
+INPUT_MAX: Final = 40
+_NO_UNIT: Final = "the job has no unit {}: list its units with `noria job receipts`"
 UnitOption = Annotated[
     str | None,
     typer.Option(help="Show only units whose id starts with this prefix.", metavar="HEX", show_default="all"),
 ]
 
 
-@command(
-    app, "logs", examples=["noria job logs", "noria job logs --follow", "noria job logs 12 --unit 5655aa8a"]
-)
+@command(app, "logs", examples=["noria job logs", "noria job logs --follow", "noria job logs 12 --line 7"])
 def logs(
     number: JobArgument = None,
+    call: CallOption = None,
     unit: UnitOption = None,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Print the latest lines, and new ones until the job ends.")
@@ -47,40 +51,68 @@ def logs(
     For a submitted script, print its whole output, which the member that runs it has.
     """
     from noria.cli.job import submitted
-    from noria.native.reports import without_reports
     from noria.operate.submitted.records import find_record
 
-    if (record := find_record(number)) is not None:
-        if unit is not None:
-            raise BadArgument(
-                "a submitted script has one log, with the lines of all its calls: remove --unit"
-            )
+    record = find_record(number)
+    if record is not None and (unit is not None or (call is not None and follow)):
+        raise BadArgument("for a submitted script, give only --follow, or only --line or --item")
+    if record is not None and call is None:
         submitted.logs(record, node, follows=follow, as_json=json_output)
-        return
-    if follow and _follow(number, _prefix(unit), as_json=json_output):
-        return
-    found, values = _receipts(number, unit)
-    by_unit = unit_logs(found, without_reports if values["native"] else bytes)
-    for unit_id, log in by_unit.items():
-        text = "\n".join(f"{unit_id.hex()[:8]}  {line}" for line in log_text(log).splitlines())
-        CliOutput(text, {"unit": unit_id.hex(), "log": log}).print(as_json=json_output)
+    elif not (follow and _follow(number, _prefix(unit), call, as_json=json_output)):
+        _print_logs(number, unit, call, node, as_json=json_output)
+
+
+def _print_logs(
+    number: int | None, unit: str | None, call: str | None, node: str | None, *, as_json: bool
+) -> None:
+    from noria.cli.job import submitted
+    from noria.native.reports import without_reports
+
+    with opened_journal() as journal:
+        if number is not None and call is not None and journal.find(number) is None:
+            number = asyncio.run(submitted.locate_job(journal, node, number, for_calls=True)).number
+        jobs, values = _jobs(journal, number)
+        asyncio.run(submitted.update_calls(journal, jobs[-1], node))
+        clean = without_reports if values["native"] else bytes
+        has_lines = bool(last_lines(journal, jobs[-1].id, 1))
+        rows: list[CallRow] = []
+        for job in jobs:
+            if unit is None:
+                rows += read_calls(journal, job, selector=call, with_logs=True, clean=clean).rows
+            else:
+                rows += [
+                    row for row in unit_rows(journal, job, clean) if row.unit.hex().startswith(_prefix(unit))
+                ]
+    if not rows and (unit or call):
+        raise BadArgument(
+            _NO_UNIT.format(unit) if unit else f"no call {call} is listed: see `noria job show --all`"
+        )
+    for row in sorted((row for row in rows if row.log), key=lambda row: row.id):
+        label = f"{row.name}: {abridged(call_values(row)['input'], INPUT_MAX)}".removesuffix(": ")
+        text = labelled(label, log_text(row.log).removesuffix("\n").split("\n"))
+        CliOutput(text, {"unit": row.unit.hex() or None, "label": label, "log": row.log}).print(
+            as_json=as_json
+        )
     if values["confidential"]:
         note("the logs of a confidential job are not stored: see its results, or future.log")
-    elif unit is None and _printing_units(number) - {receipt.unit for receipt in found}:
-        note("units without a result have printed lines: add --follow to see them")
-    elif not by_unit:
+    elif any(row.state in ("running", "unknown") for row in rows) or (has_lines and not rows):
+        note("calls without a result may have printed more: add --follow to see the latest lines")
+    elif not any(row.log for row in rows):
         note("no log output")
 
 
-def _follow(number: int | None, prefix: str, *, as_json: bool) -> bool:
+def _follow(number: int | None, prefix: str, call: str | None, *, as_json: bool) -> bool:
     """Print a job's lines until it ends, and return whether it had any."""
     has_lines = False
+    wanted = None if call is None else split_selector(call)[0]
     with opened_journal() as journal:
         stored = find_job(journal, number)
         if job_values(stored)["confidential"]:
             raise BadArgument("a confidential job has no live logs: see its results, or future.log")
         for entry in follow_entries(journal, stored.id):
-            if entry.unit.hex().startswith(prefix) or not entry.unit:
+            row = CallRow.labelled(-1, entry.label)
+            is_wanted = wanted is None or row.first <= wanted <= row.last
+            if (is_wanted and entry.unit.hex().startswith(prefix)) or not entry.unit:
                 has_lines = has_lines or bool(entry.unit)
                 _entry_output(entry).print(as_json=as_json)
         if detached_words(find_job(journal, stored.number)):
@@ -93,13 +125,6 @@ def _entry_output(entry: LogEntry) -> CliOutput:
     return CliOutput(labelled(entry.label, entry.text.split("\n")), values)
 
 
-def _printing_units(number: int | None) -> set[bytes]:
-    with opened_journal() as journal:
-        return {
-            entry.unit for entry in read_entries(journal.path, find_job(journal, number).id) if entry.unit
-        }
-
-
 @command(app, "receipts", examples=["noria job receipts", "noria job receipts 12 --json"])
 def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: JsonOption = False) -> None:
     """List a job's receipts and verify their signatures.
@@ -107,7 +132,12 @@ def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: J
     Each receipt shows a unit's miner, status, fuel and price. To save complete receipts that third parties
     can verify, use `noria job run --receipts FOLDER` or `future.receipt.save`.
     """
-    found, _ = _receipts(number, unit)
+    prefix = _prefix(unit)
+    with opened_journal() as journal:
+        stored = (receipt for job in _jobs(journal, number)[0] for receipt in journal.receipts(job.id))
+        found = [receipt for receipt in stored if receipt.unit.hex().startswith(prefix)]
+    if unit is not None and not found:
+        raise BadArgument(_NO_UNIT.format(unit))
     for row in map(verified_receipt_values, found):
         miner = machine_of(row["miner"])
         text = (
@@ -124,26 +154,15 @@ def _prefix(unit: str | None) -> str:
     return prefix
 
 
-def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], dict[str, Any]]:
-    """Return a job's receipts and its `job_values`. Print a notice about its tier."""
-    prefix = _prefix(unit)
-    with opened_journal() as journal:
-        stored = find_job(journal, number)
-        recall_names(stored.chain)
-        rows = (
-            [stored]
-            if number is None
-            else [
-                row for row in journal.with_key(stored.session_key) if row.id == stored.id or is_adopted(row)
-            ]
-        )
-        found = [receipt for row in rows for receipt in journal.receipts(row.id)]
+def _jobs(journal: JobJournal, number: int | None) -> tuple[list[StoredJob], dict[str, Any]]:
+    """Return a job's row for each script that has shared it, and its `job_values`. Note its tier."""
+    stored = find_job(journal, number)
+    recall_names(stored.chain)
+    shared = [stored] if number is None else journal.with_key(stored.session_key)
+    rows = [row for row in shared if row.id == stored.id or is_adopted(row)]
     if len(rows) > 1:
         note(f"{len(rows)} scripts have shared job {number}, and all are shown, the oldest first")
     values = job_values(stored)
     for line in filter(None, [*confidentiality(values["confidential"]), values["native"]]):
         note(line)
-    chosen = [receipt for receipt in found if receipt.unit.hex().startswith(prefix)]
-    if unit is not None and not chosen:
-        raise BadArgument(f"the job has no unit {unit}: list its units with `noria job receipts`")
-    return chosen, values
+    return rows, values

@@ -12,8 +12,9 @@ from noria.market.requester.journal import DELETED, WAITING
 from noria.market.requester.machine_names import machine_of, person_name
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import parse_address
-from noria.primitives.formatting import count_of, memory_size, short_amount
+from noria.primitives.formatting import count_of, hours_text, memory_size, short_amount
 from noria.primitives.text import one_line, printable
+from noria.primitives.times import format_duration
 
 _REFUNDS: Final = {
     "closing": "returns by itself, or through `noria job cancel JOB`",
@@ -27,6 +28,14 @@ _COLUMNS: Final[list[TextTableColumn | str]] = [
     "opened",
     "title",
 ]
+_CALL_COLUMNS: Final[list[TextTableColumn | str]] = [
+    *("call", "state", "machine"),
+    *(TextTableColumn(title, right=True) for title in ("time", "memory")),
+    "input",
+]
+NAME_MAX: Final = 32
+"""A longer machine is a whole address, which the lines about the miners have."""
+INPUT_MIN: Final = 20
 _INDENT: Final = " " * 8
 
 
@@ -38,10 +47,17 @@ def job_table(rows: list[dict[str, Any]]) -> str:
     if not rows:
         return ""
     cells = [_job_cells(row) for row in rows]
-    whole = table(_COLUMNS, cells)
+    columns = list(_COLUMNS)
+    if any(row["core_hours"] is not None for row in rows):
+        columns.insert(3, TextTableColumn("core hours", right=True))
+        for row, each in zip(rows, cells, strict=True):
+            each.insert(
+                3, "-" if row["core_hours"] is None or row.get("script") else hours_text(row["core_hours"])
+            )
+    whole = table(columns, cells)
     if all(columns_of(line) <= WIDTH for line in whole.split("\n")):
         return whole
-    heads = table(_COLUMNS[:-1], (each[:-1] for each in cells)).split("\n")
+    heads = table(columns[:-1], (each[:-1] for each in cells)).split("\n")
     texts = ["", *(str(each[-1]) for each in cells)]
     lines = []
     for head, text in zip(heads, texts, strict=True):
@@ -108,6 +124,37 @@ def describe_job(answer: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
+def describe_calls(answer: dict[str, Any], *, is_cut: bool) -> str:
+    """Return the table of a job's calls, their numbers by state, and the commands for one of them."""
+    calls = answer["call_table"]
+    cells = []
+    for call in calls:
+        seconds, peak_bytes = call["seconds"], call["peak_memory_bytes"]
+        time = "-" if seconds is None else f"{seconds:.2f} s" if seconds < 10 else format_duration(seconds)
+        machines = ",".join(name if len(name) <= NAME_MAX else f"{name[:10]}…" for name in call["machines"])
+        memory = memory_size(peak_bytes) if peak_bytes else "-"
+        cells.append([call["name"], call["state"], machines or "-", time, memory])
+    head, *lines = table(_CALL_COLUMNS, ([*each, "x"] for each in cells)).split("\n")
+    shown = [head]
+    for line, call in zip(lines, calls, strict=True):
+        shown.append(line[:-1] + abridged(call["input"], max(INPUT_MIN, WIDTH + 1 - len(line))))
+        shown += fitted(call["ending"], _INDENT, _INDENT) if call["ending"] else []
+    job = answer["job"]
+    counts = ", ".join(f"{count:,} {state}" for state, count in answer["call_states"].items())
+    shown += ["", *fitted(counts + (f"; `noria job show {job} --all` lists all" if is_cut else ""))]
+    if (first := calls[0])["state"] in ("running", "failed"):
+        noun, number = first["name"].split()[:2]
+        one = f"{job} --{noun.removesuffix('s')} {number}"
+        cancel = f", and `noria job cancel {one}` ends only that call" * (first["state"] == "running")
+        shown += fitted(f"`noria job logs {one}` shows its log{cancel}")
+    return "\n".join(line.rstrip() for line in shown)
+
+
+def abridged(text: str, room: int) -> str:
+    """Cut the middle out of a long input. A command's line mostly stands at its end."""
+    return text if len(text) <= room else f"{text[: room // 2]}…{text[room // 2 + 1 - room :]}"
+
+
 def _script_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     script = answer["script"]
     yield "job", "not opened" if answer["job"] is None else answer["job"]
@@ -142,6 +189,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
         yield "choose", answer["choose"]
     about = "about " if "created" in answer["unverified"] else ""
     yield "opened", f"{about}{answer['created']} by {person_name(parse_address(answer['requester']))}"
+    if answer["core_hours"] is not None:
+        yield "used", f"{hours_text(answer['core_hours'])} core hours"
     budget = short_amount(int(answer["budget_wei"]))
     if "budget_wei" in answer["unverified"]:
         budget = f"at least {budget}"

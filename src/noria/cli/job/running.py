@@ -28,7 +28,7 @@ from noria.client.job.settings import JobOptions
 from noria.market.requester.closing_report import audit_lines, refund_lines, shortfalls
 from noria.market.requester.errors import NOT_OPENED, OPENING_MAY_COME
 from noria.market.requester.lifecycle.warnings import ResultsCorrected
-from noria.market.requester.status import JobView, confidentiality, native_lines
+from noria.market.requester.status import JobView, confidentiality, native_lines, usage_words
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
 from noria.primitives.formatting import count_of, short_amount
@@ -207,7 +207,8 @@ def summary(view: JobView) -> str:
     worked = sum(assignment.done > 0 for assignment in view.assignments)
     line = (
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
-        f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
+        f"{usage_words(view)}{view.fuel:,} fuel, "
+        f"{short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
     )
     notes = [*shortfalls(view), *audit_lines(view), *refund_lines(view), *confidentiality(view.confidential)]
     return "; ".join([line, *notes, *native_lines(view)])

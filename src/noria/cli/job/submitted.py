@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from noria.account.jobs.chain import locate
+from noria.account.jobs.closing import cancel_call
 from noria.account.providers.local_network import NoNode
 from noria.account.wallet import wallet_address
 from noria.bindings.access import ChainAccessError
@@ -18,6 +19,7 @@ from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptState
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.operate.submitted import ending, records, watching
+from noria.operate.submitted.calls import fetch_calls
 from noria.operate.submitted.link import link_to
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import format_time
@@ -89,8 +91,13 @@ async def lost_scripts(node: str | None) -> list[str]:
     ]
 
 
-async def locate_job(journal: JobJournal, node: str | None, number: int | None) -> StoredJob:
-    """Act like `locate`, but do not take a job that the user's script has opened for a stranger's."""
+async def locate_job(
+    journal: JobJournal, node: str | None, number: int | None, *, for_calls: bool = False
+) -> StoredJob:
+    """Act like `locate`, but do not take a job that the user's script has opened for a stranger's.
+
+    The script's own job has the table of such a job's calls, and so stands in for it `for_calls`.
+    """
     try:
         return await locate(journal, node, number, warn)
     except BadArgument:
@@ -101,9 +108,12 @@ async def locate_job(journal: JobJournal, node: str | None, number: int | None) 
                     record = await ending.opener_of(access, number)
         if record is None:
             raise
+        if for_calls and record.job is not None:
+            note(f"job {number} belongs to your script, which is job {record.job}")
+            return await locate(journal, node, record.job, warn)
         raise BadArgument(
             f"job {number} belongs to your script {record.title}: see {records.command_for('show', record)} "
-            f"and {records.command_for('logs', record)}, and `noria status` for its calls"
+            f"and {records.command_for('logs', record)}"
         ) from None
 
 
@@ -118,6 +128,30 @@ async def script_of(stored: StoredJob, node: str | None) -> dict[str, Any]:
         state = None
         problem = str(error)
     return {"script": watching.script_values(record, state, problem), "detached": ""}
+
+
+async def update_calls(journal: JobJournal, stored: StoredJob, node: str | None) -> None:
+    """Fetch the table of calls of a job that runs a script. Warn if only an earlier copy is left."""
+    if (record := records.record_of(stored)) is not None and not record.is_collected:
+        try:
+            async with requester_access(node) as access, link_to(access, record) as link:
+                await fetch_calls(link, journal, stored)
+        except (NoNode, ChainAccessError, OperationError) as error:
+            warn(f"the calls are those of the last contact: {error}")
+
+
+async def cancel_one(journal: JobJournal, stored: StoredJob, node: str | None, selector: str) -> str:
+    """Cancel one call of a job, which may run a script."""
+    if (record := records.record_of(stored)) is None or record.is_collected:
+        return await cancel_call(journal, stored, selector)
+    async with requester_access(node) as access, link_to(access, record) as link:
+
+        async def ask(key: str) -> None:
+            await link.ask("cancel", key)
+            await fetch_calls(link, journal, stored)
+
+        await fetch_calls(link, journal, stored)
+        return await cancel_call(journal, stored, selector, ask)
 
 
 def logs(record: ScriptRecord, node: str | None, *, follows: bool, as_json: bool) -> None:

@@ -28,6 +28,7 @@ from noria.bindings.access import ChainAccessError, TrailingAccess
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.job_on_chain import refund_seconds
 from noria.bindings.sending import confirmation_wait_seconds
+from noria.client.job.call_recorder import CallRecorder
 from noria.client.job.exceeded_workers import note_exceeded_workers
 from noria.client.job.exit import UNRAISED
 from noria.client.job.guard import guarded
@@ -69,6 +70,7 @@ from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.journal_writer import RETRY_SECONDS, WRITE_SECONDS
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.resting import rest_without_job
 from noria.market.requester.lifecycle.warnings import (
@@ -178,6 +180,7 @@ class JobThread:
         self.estimates = FuelEstimates()
         self.counter = CallCounter()
         self._logs = self._new_logs(LogWriter(self._journal_row))
+        self._recorder = CallRecorder(is_secret=self.job_key is not None)
         self.wallet = settings.wallet or open_wallet()
         self._threads = JobLoop()
         self._queue = UnitQueue(self._threads)
@@ -282,9 +285,17 @@ class JobThread:
         RuntimeError
             After `close`.
         """
+        self.attach_log(unit, owner)
+        self._queue.put(unit, owner, self._add_new, is_bounded=is_bounded)
+
+    def attach_log(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
+        """Give a unit the log and the row of its future. A unit of joined calls has theirs already."""
         if self.job_key is None:
             self._logs.attach(unit, owner)
-        self._queue.put(unit, owner, self._add_new, is_bounded=is_bounded)
+        if not unit.rows:
+            self._recorder.add(
+                unit, owner, owner.live_log.label if owner.live_log else self._logs.numbered(unit.label)
+            )
 
     def wait(self, timeout_seconds: float | None) -> bool:
         """Wait until all units and reruns have ended; return False after the timeout."""
@@ -322,6 +333,7 @@ class JobThread:
         """Open and run the job. The first unit starts this task."""
         tasks = BackgroundTasks("job-thread")
         tasks.spawn(watch_finality(self._connected.access, self._warn_network))
+        tasks.spawn(self._keep_table())
         tasks.spawn(learn_names(self._connected.access, self.wallet.key))
         if self.settings.max_workers is not None and self.settings.max_running is None:
             tasks.spawn(note_exceeded_workers(self.settings.max_workers, self.view, self._warn))
@@ -329,6 +341,30 @@ class JobThread:
             await self._run_job(tasks)
         finally:
             tasks.cancel()
+
+    async def _keep_table(self) -> None:
+        while True:
+            await asyncio.sleep(WRITE_SECONDS if self._update_table() else RETRY_SECONDS)
+
+    def _update_table(self) -> bool:
+        """Bring the table of calls up to date, and serve its requests. Return False if the journal fails."""
+        place = self._journal_row()
+        if place is None or self._runner is None or (lifecycle := self._runner.lifecycle) is None:
+            return True
+        assignments = lifecycle.roster.current
+        self._recorder.follow(
+            (one.channel.claimant.miner, unit) for one in assignments for unit in one.running_units()
+        )
+        if note := self._recorder.stragglers(lifecycle.number):
+            self._tell(note)
+        try:
+            self._recorder.write(*place)
+            for cancel in self._recorder.cancellations(place[0]):
+                self._threads.deliver(cancel)
+        except JournalError as error:
+            LOGGER.info("the table of calls is out of date: %s", error)
+            return False
+        return True
 
     async def _run_job(self, tasks: BackgroundTasks) -> None:
         settings = self.settings
@@ -617,6 +653,7 @@ class JobThread:
 
     async def _shut_down(self, hurry: bool) -> None:
         self._add_new()
+        self._update_table()
         if self._runner is not None and self._running is not None:
             await self._runner.close(hurry=hurry)
             await asyncio.gather(self._running, return_exceptions=True)

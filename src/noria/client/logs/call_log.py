@@ -66,6 +66,10 @@ class CallLog:
         cleaned = self._publisher.clean(self._clipped + b"\n")
         return log_text(decode_start(cleaned.removesuffix(b"\n"))[0])
 
+    def long_call(self) -> int | None:
+        """Return the position of the call that holds up a chunk, if that is known."""
+        return self._publisher.long_call(self._clipped)
+
     # ------------------------------------------------------------ sources
 
     def feed(self, unit: bytes, source: object, offset: int, data: bytes) -> None:

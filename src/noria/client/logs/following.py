@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from noria.account.jobs.store import FINAL_STATES
 from noria.client.logs.store import LogEntry, read_entries
 from noria.market.requester.journal import JobJournal
 
@@ -18,7 +17,7 @@ def follow_entries(journal: JobJournal, row: int) -> Iterator[LogEntry]:
     position = 0
     while True:
         # Check this before reading, so that the last pass sees everything that the program has written.
-        is_last = not _is_attended(journal, row)
+        is_last = not any(job.id == row and job.is_attended for job in journal.jobs(limit=1, before=row + 1))
         for entry in read_entries(journal.path, row, position):
             if entry.start > position:
                 # Positions also count the entries' labels.
@@ -39,10 +38,3 @@ def last_lines(journal: JobJournal, row: int, count: int) -> list[tuple[str, str
         if len(lines) >= count:
             break
     return lines[-count:]
-
-
-def _is_attended(journal: JobJournal, row: int) -> bool:
-    return any(
-        job.id == row and job.is_alive and not job.is_lingering and job.state not in FINAL_STATES
-        for job in journal.jobs(limit=1, before=row + 1)
-    )

@@ -39,7 +39,7 @@ CORE_SHARE: Final = 0.01
 FLUSH_SECONDS: Final = 2.0
 """A flush waits only this long for the thread, because a blocked terminal can hold that for ever."""
 LABEL_LENGTH_MAX: Final = 80
-_NUMBERED: Final = re.compile(r"(items?|line) [0-9]")
+_NUMBERED: Final = re.compile(r"(item|line)s? [0-9]")
 REPEATED: Final = "a warning came again; equal warnings are shown only once"
 _explained_outputs: Final[list[object]] = []
 """The last standard output of which the user was told. A script may open many executors."""
@@ -87,6 +87,8 @@ class LogPublisher:
         Matches a whole warning.
     reports_stdout
         Says whether a result's log reports that the call has written to standard output.
+    long_call
+        Returns the position of the call that holds up a chunk, if its log reports that.
 
     Attributes
     ----------
@@ -104,6 +106,7 @@ class LogPublisher:
         restore: Callable[[str], str] = str,
         warning_form: re.Pattern[str] = SANDBOX_WARNING,
         reports_stdout: Callable[[bytes], bool] = lambda _: False,
+        long_call: Callable[[bytes], int | None] = lambda _: None,
     ) -> None:
         self.prints = check_logs(logs) is not False
         self._is_requested = logs is True
@@ -112,6 +115,7 @@ class LogPublisher:
         self._warnings = ShownWarnings(warning_form)
         self.clean = clean
         self.reports_stdout = reports_stdout
+        self.long_call = long_call
         self.attempts_repeat = attempts_repeat
         # Reentrant, because a finaliser may stop a call while its thread holds a lock.
         self.lock = threading.RLock()
@@ -125,13 +129,15 @@ class LogPublisher:
         self._thread_idle.set()
 
     def open(self, label: str, conclude: object = None) -> CallLog:
-        """Return a new call's log. A label without a number gets one, so that equal calls differ.
+        """Return a new call's log.
 
         `conclude` decodes the call's outcome. For a function in the sandbox, it knows the sent code.
         """
-        if not _NUMBERED.match(label):
-            label = f"call {next(self._numbers)}: {label}"
-        return CallLog(self, label, getattr(conclude, "code", ()))
+        return CallLog(self, self.numbered(label), getattr(conclude, "code", ()))
+
+    def numbered(self, label: str) -> str:
+        """Give a label without a number the next one, so that equal calls differ."""
+        return label if _NUMBERED.match(label) else f"call {next(self._numbers)}: {label}"
 
     def attach(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
         """Give a unit the log of its future, unless it has one."""

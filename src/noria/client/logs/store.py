@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import sqlite3
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from noria.market.requester.journal import JournalError, connect, journal_failure
+from noria.market.requester.journal import JournalError, opened
 from noria.primitives.disk.databases import transaction
 from noria.primitives.voice import LOGGER
 
@@ -40,7 +38,7 @@ class LogEntry(NamedTuple):
 def read_entries(journal: Path, job: int, after: int = 0) -> list[LogEntry]:
     """Return the entries of the job in a row that stop after a position, or raise `JournalError`."""
     query = "select start, stop, unit, label, text from log_entries where job = ? and stop > ? order by stop"
-    with _opened(journal) as database:
+    with opened(journal) as database:
         return [LogEntry(*row) for row in database.execute(query, (job, after))]
 
 
@@ -84,7 +82,7 @@ class LogWriter:
 
 def _append(journal: Path, job: int, entries: deque[LogEntry], written: int) -> None:
     """Add entries behind the job's last one, whose end the writer knows as `written`."""
-    with _opened(journal) as database, transaction(database):
+    with opened(journal) as database, transaction(database):
         (last,) = database.execute("select max(stop) from log_entries where job = ?", (job,)).fetchone()
         # Another process may have run this job before. This writer counts from 0, so its positions are
         # shifted behind that process's entries.
@@ -95,12 +93,3 @@ def _append(journal: Path, job: int, entries: deque[LogEntry], written: int) -> 
         database.execute("delete from log_entries where job = ? and stop <= ?", (job, oldest))
         if last is None:
             database.execute(_DELETE_OLD_JOBS, (JOBS_MAX,))
-
-
-@contextmanager
-def _opened(journal: Path) -> Iterator[sqlite3.Connection]:
-    try:
-        with closing(connect(journal)) as database:
-            yield database
-    except (OSError, sqlite3.Error) as error:
-        raise journal_failure(journal, "used", error) from error

@@ -16,7 +16,7 @@ from noria.client.files.errors import NeedsOwnUnit
 from noria.functions.capture.large.refusals import is_too_much
 from noria.functions.capture.recipes import sent_from
 from noria.functions.capture.state.callers import in_this_context
-from noria.market.requester.errors import UnitRefused
+from noria.market.requester.errors import CallCancelled, UnitRefused
 from noria.primitives.differences import is_unallowed
 from noria.primitives.errors import Error
 from noria.work.errors import ArchiveTooLarge
@@ -218,7 +218,9 @@ class ChunkFuture(Future[Chunk]):
         is_curable = isinstance(error, curable) or is_unallowed(error)
         return len(calls) > 1 and (is_too_large or (not self._is_fixed and is_curable))
 
-    def _split(self, calls: list[Arguments], parts: int = 2) -> None:
+    def _split(self, calls: list[Arguments], parts: int, failed: AnyNetworkFuture | None = None) -> None:
+        if failed is not None:
+            failed._keep_calls(slice(0))
         self._left[:0] = [calls[start:end] for start, end in equal_ranges(len(calls), parts)]
         self._next()
 
@@ -227,6 +229,8 @@ class ChunkFuture(Future[Chunk]):
             self._end_cancelled()
             return
         error = inner.exception()
+        if isinstance(error, CallCancelled) and not self._is_fixed:
+            error = LongCallFailed(error.position, error)
         if error is None:
             chunk = (inner.result(), False) if self._is_fixed else inner.result()
             # A `Remote` in this place would run local units on the job's thread.
@@ -240,6 +244,7 @@ class ChunkFuture(Future[Chunk]):
                 return
             if not self._write_prints(inner, 0, len(results)):
                 return
+            inner._keep_calls(slice(len(results)))
             self._results += results
             rest = calls[len(results) :]
             if rest and not has_raised and self._share_out(rest):
@@ -250,12 +255,13 @@ class ChunkFuture(Future[Chunk]):
             self._next()
             return
         if isinstance(error, NeedsOwnUnit):
-            self._split(calls, len(calls))
+            self._split(calls, len(calls), inner)
             return
         self._note(len(calls), inner)
         if isinstance(error, LongCallFailed) and error.position >= len(calls):
             self._end(UnexpectedChunk(f"a unit of {len(calls)} calls blames its call {error.position}"))
         elif isinstance(error, LongCallFailed):
+            inner._keep_calls(slice(error.position, error.position + 1))
             self._last_error = error.error
             self._write_last = partial(self._write_prints, inner, error.position)
             self._left = [calls[: error.position]] if error.position else []
@@ -265,9 +271,9 @@ class ChunkFuture(Future[Chunk]):
             self._end(max(error, self._exhausted or error, key=lambda each: each.fuel))
         elif isinstance(error, OutOfFuel) and not self._is_fixed:
             self._exhausted = self._exhausted or error
-            self._split(calls, min(len(calls), SEARCH_PARTS))
+            self._split(calls, min(len(calls), SEARCH_PARTS), inner)
         elif self._may_split(calls, error, UnitFailed, UnencodableValue, UnitRefused):
-            self._split(calls)
+            self._split(calls, 2, inner)
         elif not isinstance(error, Exception):
             self.set_exception(error)
         elif self._write_prints(inner):

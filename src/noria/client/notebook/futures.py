@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, TypeVar
 
@@ -21,6 +22,8 @@ class ShownFuture(Future[T]):
     """Whether the result comes from the folder of ``resume``."""
     _prints: UnitPrints | None = None
     """With ``logs="stdout"``, a chunk writes the output of its units' calls through this."""
+    _keep_calls: Callable[[slice], None] = staticmethod(lambda _: None)
+    """Tells a job's table of calls for which of a chunk's calls the outcome counts."""
     _is_confidential = False
     _is_read = False
     _unread: UnreadError | None = None

@@ -1,26 +1,15 @@
-"""The receipts and logs that the journal keeps of a job's units."""
+"""The receipts that the journal keeps of a job's units."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
-from noria.client.logs.lines import Clean
 from noria.market.requester.journal_rows import StoredReceipt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import Signature
 from noria.work.units.receipts import ReceiptError, decode_receipt
-
-
-def unit_logs(receipts: Iterable[StoredReceipt], clean: Clean = bytes) -> dict[bytes, str]:
-    """Return each stored log by unit id. All replicas of a unit have the same log."""
-    logs: dict[bytes, str] = {}
-    for receipt in receipts:
-        if receipt.unit not in logs and (log := clean(receipt.log)):
-            logs[receipt.unit] = log.decode(errors="replace")
-    return logs
 
 
 def verified_receipt_values(stored: StoredReceipt) -> dict[str, Any]:

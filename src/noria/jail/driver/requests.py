@@ -38,6 +38,7 @@ from noria.market.messages import (
 )
 from noria.market.miner.admission import Declined
 from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.disk.files import write_atomically
 
 REQUESTS_MAX: Final = 4
 """Most requests of one owner that use the disk at once. Each takes one of the node's few threads."""
@@ -114,6 +115,14 @@ class ScriptRequests:
         with self._using_disk(owner):
             if request.action == "files":
                 return await self._files(key, driver, request.offset)
+            if request.action == "cancel":
+                # One file, so that no number of requests fills the disk.
+                path = driver.folder.signals / terms.CANCEL
+                await asyncio.to_thread(
+                    write_atomically, path, request.path.encode(), sync="nothing", shared=True
+                )
+                path.chmod(0o644)
+                return ScriptAnswer(driver.state())
             return await self._read(driver, request)
 
     async def delete(self, key: Key) -> None:

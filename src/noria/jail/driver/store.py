@@ -138,8 +138,9 @@ class DriverFolder:
         self.signals.chmod(0o755)
         for folder in self.kept / terms.HOME, self.kept / terms.PROJECT:
             _make_folder(folder)
-        (self.kept / terms.LOG).touch(PRIVATE)
-        hand_over(self.kept / terms.LOG)
+        for file in self.kept / terms.LOG, self.kept / terms.HOME / terms.CALLS_FILE:
+            file.touch(PRIVATE)
+            hand_over(file)
         sent = self.place(source, call, lambda _: True, check)
         (self.path / terms.SENT_FILE).write_bytes(msgspec.json.encode(sent))
         self.sync()

@@ -51,6 +51,12 @@ and the caches of libraries. The name is hidden itself, so that they stay out of
 SIGNALS: Final = "signals"
 """Lies beside `KEPT`. The node creates the file `INTERRUPT` in it to ask the wrapper for Ctrl-C."""
 INTERRUPT: Final = "interrupt"
+CANCEL: Final = "cancel"
+"""The file in `SIGNALS` with the key of the call that the owner has last asked to cancel."""
+CALLS_FILE: Final = ".noria-calls"
+"""The script's jobs append each changed row of their tables of calls to this file in `HOME`, as a line of
+JSON. An empty line marks a new start. The owner reads it like any file, so the host parses nothing."""
+JAIL_CALLS: Final = f"{JAIL_KEPT}/{HOME}/{CALLS_FILE}"
 
 OWNER_FOLDER: Final = "submitted"
 """Lies beside the network's file, and holds ``<name>/`` with `RECORD_FILE`, `SENT_FILE` and `OUTER`."""

@@ -20,7 +20,7 @@ SCRIPT_FILES_MAX: Final = 2048
 SCRIPT_PATH_MAX: Final = 1024
 OMITTED_MAX: Final = 32
 
-ScriptAction: TypeAlias = Literal["state", "log", "files", "read", "stop", "delete"]
+ScriptAction: TypeAlias = Literal["state", "log", "files", "read", "stop", "cancel", "delete"]
 ScriptPhase: TypeAlias = Literal["stored", "running", "ended"]
 ScriptPath: TypeAlias = Annotated[str, Meta(max_length=SCRIPT_PATH_MAX)]
 
@@ -106,7 +106,7 @@ class AskScript(Message, frozen=True, tag="script", omit_defaults=True):
     name
         The driver's name.
     path
-        The file to ``read``.
+        The file to ``read``, or the key of the call to ``cancel``.
     offset
         The first byte for ``log`` and ``read``, and the first entry for ``files``.
     """

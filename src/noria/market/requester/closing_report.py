@@ -14,6 +14,7 @@ from noria.market.requester.status import (
     miners_expected,
     native_lines,
     rough_duration,
+    usage_words,
 )
 from noria.primitives.amounts import short_amount
 from noria.primitives.formatting import count_of
@@ -29,7 +30,7 @@ def closing_lines(view: JobView) -> list[str]:
     spent = short_amount(int(view.spent))
     budget = short_amount(int(view.budget))
     work = f"{count_of(view.done, 'unit')} by {count_of(miners, 'miner')}"
-    line = f"job {view.job}: {work} in {view.seconds:.1f} s, {spent} of {budget}"
+    line = f"job {view.job}: {work} in {view.seconds:.1f} s, {usage_words(view)}{spent} of {budget}"
     banned = [assignment for assignment in view.assignments if assignment.state == "banned"]
     return [
         line,

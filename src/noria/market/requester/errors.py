@@ -81,6 +81,9 @@ class UnitRefused(JobError):
 class CallCancelled(JobError):
     """The job's owner has ended this call with ``noria job cancel``. The job's other calls go on."""
 
+    position = 0
+    """The call's position in its unit."""
+
 
 class MinersUnreachable(JobStalled):
     """None of the job's miners has ever answered this machine."""

@@ -11,17 +11,18 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from noria.market.requester.journal_rows import StoredBan, StoredReceipt, first_series
-from noria.market.requester.journal_schema import MIGRATIONS
+from noria.market.requester.journal_schema import CALL_TABLES, MIGRATIONS
 from noria.market.requester.lifecycle import owner
 from noria.market.requester.verification import evidence as stored
 from noria.market.requester.verification.verified_result import SignedReceipt
-from noria.primitives.disk.databases import create_private, open_database, transaction
+from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
 from noria.primitives.disk.storage_faults import NewerData, database_files, remedy
 from noria.primitives.errors import Error
 from noria.primitives.system import identity
@@ -70,11 +71,22 @@ def connect(path: Path) -> sqlite3.Connection:
     try:
         # Create the file first, so that other users can never read it.
         create_private(path)
-        return open_database(path, MIGRATIONS, synchronous="NORMAL", busy_seconds=BUSY_SECONDS)
+        add = partial(run_script, script=CALL_TABLES)
+        return open_database(path, MIGRATIONS, synchronous="NORMAL", busy_seconds=BUSY_SECONDS, prepare=add)
     except NewerData as error:
         raise JournalError(str(error)) from error
     except (OSError, sqlite3.Error) as error:
         raise journal_failure(path, "opened", error) from error
+
+
+@contextmanager
+def opened(path: Path) -> Iterator[sqlite3.Connection]:
+    """Yield a connection of its own to a journal's file. Any failure becomes a `JournalError`."""
+    try:
+        with closing(connect(path)) as database:
+            yield database
+    except (OSError, sqlite3.Error) as error:
+        raise journal_failure(path, "used", error) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +157,11 @@ class StoredJob:
     def is_lingering(self) -> bool:
         """Whether the job waits for another program. Its process is then its guard."""
         return self.lingers_until is not None and self.state == "running" and self.is_alive
+
+    @property
+    def is_attended(self) -> bool:
+        """Whether the job's program is still at work on it."""
+        return self.is_alive and not self.is_lingering and self.state not in ("closed", "failed")
 
     def __repr__(self) -> str:
         """Omit the session key, because representations end up in logs."""

@@ -94,6 +94,17 @@ create table if not exists log_entries (
 );
 """
 
+CALL_TABLES: Final = """
+create table if not exists calls (
+    job integer not null, id integer not null, noun text not null, first integer not null,
+    last integer not null, text text not null, state text not null, miners blob not null, began real,
+    seconds real, peak_memory_bytes integer, cpu_seconds real, ending text not null, unit blob not null,
+    copied_bytes integer not null, log text not null, primary key (job, id)
+);
+create table if not exists cancellations (key text primary key);
+"""
+"""Each connection adds these if they are missing, because the journal's number cannot rise."""
+
 
 def _create_missing(database: sqlite3.Connection) -> None:
     run_script(database, _TABLES)

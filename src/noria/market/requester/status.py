@@ -20,7 +20,7 @@ from noria.market.requester.detached_view import (
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.waits import WaitView
 from noria.primitives.amounts import format_amount, short_amount
-from noria.primitives.formatting import count_of
+from noria.primitives.formatting import FUEL_PER_CORE_SECOND, count_of, hours_text
 from noria.primitives.types import Wei
 
 LINGERING: Final = "lingering"
@@ -208,6 +208,8 @@ class JobView(msgspec.Struct, frozen=True):
         For how many blocks after its opening the job can be assigned; 0 if unknown.
     replicated
         In a job with audits, the units that ran on two miners instead, because the court does not cover them.
+    is_group
+        Whether the job's chain is a group's.
     is_native
         Whether the units run in jails, so that no result is verified.
     detached
@@ -265,6 +267,7 @@ class JobView(msgspec.Struct, frozen=True):
     assign_blocks: int = 0
     replicated: int = 0
     is_native: bool = False
+    is_group: bool = False
     spent_earlier: str = "0"
     linger_seconds: float = 0.0
     detached: DetachedView | None = None
@@ -389,6 +392,17 @@ def confidentiality(protection: str) -> list[str]:
     if not protection:
         return []
     return ["confidential, in attested enclaves" if protection == "attested" else SIMULATED_NOTICE]
+
+
+def core_hours(view: JobView) -> float | None:
+    """Return the work that a group's miners have done, with all replicas. Elsewhere, only money counts."""
+    fuel = max(view.fuel, sum(each.fuel for each in view.assignments))
+    return fuel / (3600 * FUEL_PER_CORE_SECOND) if view.is_group else None
+
+
+def usage_words(view: JobView) -> str:
+    """Return the core hours with which the costs of a group's job begin; nothing for another job."""
+    return "" if (hours := core_hours(view)) is None else f"{hours_text(hours)} core hours, "
 
 
 def native_lines(view: JobView) -> list[str]:

@@ -114,6 +114,8 @@ class WorkUnit:
         Returns the last part of a sealed input, which depends on the fuel limit; None for an ordinary unit.
     label
         Tells the user which call or line this is. No miner gets it.
+    rows
+        The ids of its calls' rows in the table of calls, in the order in which they run.
     retry_of
         The first receipt of the failed attempt that the unit repeats, which then counts as no failure.
     failed_on
@@ -169,6 +171,7 @@ class WorkUnit:
     is_next: bool = False
     closing: Callable[[int], Part] | None = None
     label: str = ""
+    rows: tuple[int, ...] = ()
     retry_of: Receipt | None = None
     failed_on: tuple[Address, ...] = ()
     folder: FolderSource | None = None

@@ -29,6 +29,7 @@ from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
+from noria.market.requester.units import WorkUnit
 from noria.native.assignment.ahead import HEAVY_BYTES, may_go_ahead
 from noria.native.assignment.attempts import (
     AWAY_SECONDS,
@@ -123,6 +124,13 @@ class NativeAssignment:
         self.inbox = NativeInbox(self, spool_folder)
 
     # ------------------------------------------------------------ queries
+
+    def running_units(self) -> list[WorkUnit]:
+        """Return the units that the miner has begun, and that have not ended for the job."""
+        begun = (one for one in self.attempts.values() if one.is_accepted and not one.is_cancelled)
+        return [
+            one.unit.work for one in begun if not (one.is_ahead or one.queued_seconds or one.unit.is_over)
+        ]
 
     @property
     def pending(self) -> list[Attempt]:

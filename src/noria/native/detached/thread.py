@@ -149,6 +149,7 @@ class DetachedThread(NativeJobThread):
         self._detached = DetachedRunner(opener, partial(guarded, self.wallet, journal=self._journal))
         self._detached.collects = self._collects
         self._runner = self._detached
+        self._recorder.is_detached = True
         self._running = asyncio.create_task(self._run())
         if not self._collects:
             self._held.callback(self._say_goodbye)

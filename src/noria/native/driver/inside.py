@@ -112,6 +112,8 @@ def main(project: str, starts: str, *command: str) -> int:
     _move_in(project)
     if int(starts) > 1:
         say("the machine has interrupted the script, so it starts again from the top")
+        with suppress(OSError), Path(terms.JAIL_CALLS).open("ab") as calls:
+            calls.write(b"\n\n")
         os.environ[terms.PROJECT_VARIABLE] = project
         if (aside := Path.home() / f"{terms.INTERRUPTED}{int(starts) - 1}").exists():
             say(SET_ASIDE.format(aside.name))

@@ -85,6 +85,7 @@ class SharedUnit:
             calls=len(calls),
             is_next=first.is_next,
             label=f"one of {len(calls)} joined calls, from {first.label} on",
+            rows=tuple(row for call in calls for row in call.unit.rows),
             folder=first.folder,
             wish=first.wish,
             project=first.project,

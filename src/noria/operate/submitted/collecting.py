@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from noria.account.jobs.store import opened_journal
 from noria.account.providers.network_access import RequesterAccess
 from noria.bindings.access import ChainAccessError
 from noria.client.files.delivery.backups import digest_of
@@ -27,7 +28,9 @@ from noria.client.files.inputs.trees import CACHE
 from noria.client.files.output import FULL
 from noria.jail.driver.terms import LOG, SENT_FILE, ScriptRecord
 from noria.market.messages import ScriptFile
+from noria.market.requester.journal import JournalError
 from noria.operate.submitted import records
+from noria.operate.submitted.calls import fetch_calls
 from noria.operate.submitted.ending import is_over, return_money, unknown_records
 from noria.operate.submitted.link import (
     HostFailed,
@@ -52,6 +55,7 @@ from noria.primitives.errors import OperationError
 from noria.primitives.formatting import memory_size
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.text import one_line
+from noria.primitives.types import Hash32
 from noria.work.files.manifest import EMPTY_FOLDER, Folder
 from noria.work.files.source import version_digest
 
@@ -100,6 +104,10 @@ async def collect_files(link: ScriptLink, record: ScriptRecord, found: Collected
             if found.state.phase != "ended" or found.missing or found.held:
                 return
             await _save_log(link, folder / LOG, found)
+            # The script may have removed its table, which is no reason to keep its folder.
+            with suppress(HostRefused, LogTooLong, JournalError), opened_journal() as journal:
+                if stored := journal.find(record.job or 0, Hash32(record.genesis)):
+                    await fetch_calls(link, journal, stored)
         except OSError as error:
             problem = "the disk is full" if error.errno in FULL else "a file cannot be written"
             raise OperationError(

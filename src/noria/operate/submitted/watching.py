@@ -126,7 +126,9 @@ def explain_script(script: dict[str, Any]) -> Explanation:
     """Turn `script_values` into the explanation of the script's job."""
     reasons = [Reason("submitted", f"{script['advice']}.")] if script["advice"] else []
     if script["phase"] == "running":
-        reasons.append(Reason("see-status", "`noria status` shows which calls run, and why the others wait."))
+        reasons.append(
+            Reason("see-status", "`noria job show` lists its calls, and `noria status` says why some wait.")
+        )
     summary = f"The script on {script['host_name']} {script['words']}."
     return Explanation(summary, tuple(reasons))
 
@@ -160,12 +162,12 @@ async def read_scripts(
     return await asyncio.gather(*map(read, records))
 
 
-async def log_pieces(link: ScriptLink, offset: int = 0) -> AsyncIterator[bytes]:
-    """Yield the log from a byte to its present end, or raise `HostFailed`."""
+async def log_pieces(link: ScriptLink, offset: int = 0, path: str = "") -> AsyncIterator[bytes]:
+    """Yield the log, or a file that grows like one, from a byte to its present end, or raise `HostFailed`."""
     last = offset + LOG_BYTES_MAX
     end = time.monotonic() + LOG_SECONDS_MAX
     while True:
-        answer = await link.ask("log", offset=offset)
+        answer = await link.ask("read" if path else "log", path, offset)
         offset += len(answer.data)
         yield answer.data
         if answer.next_offset is None or not answer.data:

@@ -226,6 +226,11 @@ class AssignmentState:
         """Return the replicas that downloads may hold up. Their results need room and further vouchers."""
         return self._replicas.uncancelled() if self.is_usable and self.may_wait_for_client else []
 
+    def running_units(self) -> list[WorkUnit]:
+        """Return the units that run now. The miner tells only their number, and takes them in order."""
+        waited = (each for each in self._replicas.uncancelled() if not (each.has_answered or each.is_dropped))
+        return [each.state.unit for each in waited if each.state.unit is not None][: self._running]
+
     def ordered_units(self) -> dict[int, WorkUnit]:
         """Return the units whose results this miner still owes, by number."""
         return {

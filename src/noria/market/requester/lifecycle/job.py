@@ -223,6 +223,7 @@ class JobLifecycle(Generic[A]):
             promised=str(promised),
             spent_earlier=str(sum(int(each.earlier) for each in assignments)),
             is_directed=bool(config.plan.named),
+            is_group=is_in_group(self.chain.access),
             opened_block=0 if self._tracker.opened is None else self._tracker.opened.block,
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
