@@ -86,7 +86,10 @@ class JailThread:
 
 @dataclass(frozen=True, slots=True)
 class OpenJail:
-    """A lane's started jail, with all that watches it. `on_damage` learns that a sent file has changed."""
+    """A lane's started jail, with all that watches it. `on_damage` learns that a sent file has changed.
+
+    The jail `is_agents` if its machine is an agent of a cluster.
+    """
 
     lane: JailThread
     jail: Jail
@@ -96,6 +99,7 @@ class OpenJail:
     view: View
     storage_bytes: int
     on_damage: Callable[[], None]
+    is_agents: bool
 
     def run(self, order: QueuedCall) -> tuple[Ended, bool]:
         """Return a unit's result, and whether its jail can run another."""
@@ -106,17 +110,21 @@ class OpenJail:
         if joined is None:
             return self._run_call(order)
         while True:
-            ended, is_reusable = self._run_call(replace(order, payload=joined.payload, folder=joined.folder))
+            own = replace(order, call=joined.header(order.call), payload=joined.payload, folder=joined.folder)
+            ended, is_reusable = self._run_call(own)
+            # An agent waits to see whether a shutdown has caused the success of such a call.
+            is_doubtful = self.is_agents and (ended.catches_sigterm or ended.has_children)
             # If a later call changed a linked file, the calls that had it would have to fail.
-            if not is_reusable or self.files.linked or (following := joined.next_after(ended)) is None:
+            is_last = is_doubtful or not is_reusable or self.files.linked
+            if is_last or (following := joined.next_after(ended)) is None:
                 return joined.finish(ended, order.call), is_reusable
             try:
                 folder = joined.folder_of(following)
                 self.files.lay_out(folder, order.call, order.run.check)
+                joined.advance(ended, following, folder, order.spool)
             except (InvalidFolder, MachineFailure, OSError):
                 # The call meets this trouble again in another unit, where it costs no neighbour's result.
                 return joined.finish(ended, order.call), False
-            joined.advance(ended, following, folder)
 
     def _check_command(self, call: Call) -> None:
         jail = self.jail

@@ -106,6 +106,7 @@ class Machine:
         require_linux("a jail for native calls")
         self.settings = settings
         self._packages = packages
+        self._is_agent = archives is not None
         self._folder = settings.folder.absolute() / "jails"
         self.view = View(settings.paths, settings.pythons, (*settings.hidden, self._folder))
         # A jail takes 8 descriptors, so the usual limit of 1,024 would end near 120 jails.
@@ -226,11 +227,12 @@ class Machine:
         call = hints.applied_to(call)
         notes = miss_line(ZONED, [""]) if hints.rule else b""
         length = 4 + int.from_bytes(payload[:4], "little")
-        bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
-        builds = builds_in(rest if call.python else payload)
+        bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload)
+        builds = builds_in(rest)
         runner = call.python, call.packages, builds, call.env, call.checkpoint, call.connect, bootstrap
         is_local = self.settings.trusts_calls
-        is_alone = call.connect or call.gpus or call.outputs or call.returns_files_on_failure or driver
+        has_own_jail = driver or call.gpus or (call.outputs and not call.project)
+        is_alone = has_own_jail or call.connect or call.returns_files_on_failure
         joined = None if is_alone else JoinedRun.of(rest, folder, on_log, is_local=is_local)
         restarts = CallRestarts(joined.log if joined else on_log, is_local=is_local)
         kind = (
@@ -339,8 +341,8 @@ class Machine:
                 watch = Watch(jail, self.storage, order.call.memory_bytes, files.linked, on_size)
                 kills = MemoryKills(jail.memory_scope(), order.call.memory_bytes)
                 release = partial(self.release, lane.owner)
-                storage_bytes = self.settings.storage_bytes
-                opened = OpenJail(lane, jail, files, watch, kills, self.view, storage_bytes, release)
+                machine = self.view, self.settings.storage_bytes, release, self._is_agent
+                opened = OpenJail(lane, jail, files, watch, kills, *machine)
                 while True:
                     outcome, is_reusable = opened.run(order)
                     if order.restarts.count and order.call.connect:
@@ -366,7 +368,7 @@ class Machine:
             except (MachineFailure, CancelledError) as error:
                 outcome = error
         if order and order.joined and isinstance(outcome, MachineFailure):
-            outcome = order.joined.finish_before(outcome, order.call)
+            outcome = order.joined.finish_before(outcome, order.call, order.spool)
         with self._lock:
             self._retire(lane)
         if order is not None:

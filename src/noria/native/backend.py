@@ -106,7 +106,8 @@ class NativeBackend:
             job.on_hired = self.calls.refill_maps
         self._model_variables = ModelVariables(native.files.current.path)
         self._grouping = NativeGrouping(TARGET_SECONDS if isinstance(job, LocalJob) else NETWORK_SECONDS)
-        self._joiner = Joiner(job, self.calls, self._grouping) if _can_join(job, lifetime) else None
+        may_join = isinstance(job, LocalJob) or job.settings.max_running is None
+        self._joiner = Joiner(job, self.calls, self._grouping) if may_join else None
         self.project_return: ProjectReturn | None = None
         if (source := native.project.source) is not None:
             self.project_return = ProjectReturn(source, native.files)
@@ -342,7 +343,9 @@ class NativeBackend:
         )
         future.resumed = resumed
         future.expects_zone = bool(zone)
-        return self._queue(future, record, call, parts, files, command[0], label or " ".join(command)[:200])
+        label = label or " ".join(command)[:200]
+        join = self._join(future, call, hints)
+        return self._queue(future, record, call, parts, files, command[0], label, join=join)
 
     def clear(self) -> None:
         """Free the data that was kept for later calls."""
@@ -424,21 +427,25 @@ class NativeBackend:
         pieces = (*sent.pieces[:-1], sent.pieces[-1] + hints) if hints else sent.pieces
         parts = self._shared.split(pieces)
         on_parts(parts)
-        is_alone = files.calls > 1 or bool(future.turn and future.turn.names)
-        join = self._join(call, hints) if may_join and not is_alone else None
+        # A later run sends a resumed function's pickles again, and seeks each call's own unit at a miner.
+        is_alone = files.calls > 1 or self.calls.run is not None
+        join = self._join(future, call, hints) if may_join and not is_alone else None
         return self._queue(future, record, call, parts, files, kind, label, sent.values, join, **how)
 
-    def _join(self, call: Call, hints: bytes) -> Callable[..., None] | None:
+    def _join(self, future: NativeFuture[Any], call: Call, hints: bytes) -> Callable[..., None] | None:
         """Return what takes a call's unit, if the options let it share one."""
-        if self._joiner is None or not self.native.may_join:
+        if self._joiner is None or self.detached is not None or not self.native.may_join:
+            return None
+        if future.turn and future.turn.names:
             return None
         # This must not refer to the backend, whose end closes the job.
         job = self._job
         workers = self.workers
+        is_serial = isinstance(job, LocalJob) and workers == 1 and bool(call.project)
         at_once = (
             partial(int, workers) if isinstance(job, LocalJob) else partial(job.calls_at_once, call, workers)
         )
-        return partial(self._joiner.add, terms=JoinTerms(call, hints, at_once))
+        return partial(self._joiner.add, terms=JoinTerms(call, hints, at_once, is_serial))
 
     def _queue(
         self,
@@ -487,10 +494,3 @@ class NativeBackend:
         if future.resumed is not None:
             return CallDetails(details, future.resumed.note_details(details, self.native.limits.seconds))
         return CallDetails(details, note_in_state(files.source.folder.id, details))
-
-
-def _can_join(job: NativeJobThread | LocalJob, lifetime: JobLifetime) -> bool:
-    """Return whether a job's calls may share units. A resumed run would seek each call's own at a miner."""
-    if lifetime.calls.run is not None:
-        return False
-    return isinstance(job, LocalJob) or job.settings.max_running is None

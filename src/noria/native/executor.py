@@ -182,7 +182,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     secrets
         Further variables, whose values Noria stores only in a detached job's orders. Miners can read them.
     join
-        Whether waiting calls of a short function may share a unit, and so its receipt.
+        Whether waiting calls of a short function or program may share a unit, and so its receipt.
 
     Raises
     ------

@@ -214,6 +214,10 @@ class LocalJob:
         with suppress(RuntimeError):
             threading.Thread(target=run, name="noria-call", daemon=True).start()
 
+    def keeps(self, unit: WorkUnit, call: Call) -> bool:
+        """Return False, because this machine's jail keeps nothing for a later run."""
+        return False
+
     def priced_unit(self, call: Call, make: Callable[[Call], WorkUnit]) -> WorkUnit:
         """Return the unit of a call. This machine's GPUs have no price."""
         return make(call)

@@ -168,11 +168,16 @@ class NativeCalls:
             return "checkpoint"
         if self.limits.keep_on_failure:
             return "keep_on_failure"
-        if self.limits.outputs:
-            return "outputs"
         if self.limits.signal:
             return "signal"
-        return "retries" if self.options.retries else ""
+        if self.options.retries:
+            return "retries"
+        return "outputs" if self.limits.outputs else ""
+
+    @property
+    def _counts_calls(self) -> bool:
+        """`max_tasks_per_child` counts single calls, whereas a standard `Pool` counts chunks too."""
+        return bool(self.units_per_process) and self._pool_watch is None
 
     @property
     def may_group(self) -> bool:
@@ -180,15 +185,16 @@ class NativeCalls:
 
         Such a chunk repeats calls after an exception, which servers would see if the calls have destinations.
         """
-        # `max_tasks_per_child` counts single calls, whereas a standard `Pool` counts chunks too.
-        counts_calls = self.units_per_process and self._pool_watch is None
-        return not (self.single_option or self.limits.connect or counts_calls)
+        return not (self.single_option or self.limits.connect or self._counts_calls)
 
     @property
     def may_join(self) -> bool:
         """Whether waiting calls may share a unit. Nothing could mask a secret among its outcomes."""
         is_single = self.limits.gpus or self.setup.secrets or self.options.replicas not in (None, 1)
-        return self.joins and self.may_group and not is_single
+        is_single = is_single or self.limits.connect or self._counts_calls
+        # The project view gives each call its own outputs.
+        has_room = not self.single_option or (self.single_option == "outputs" and bool(self.limits.project))
+        return self.joins and has_room and not is_single
 
     def allow_joining(self, join: bool) -> None:
         """Take the option ``join``, or raise `InvalidOption`."""

@@ -259,6 +259,14 @@ class NativeJobThread(JobThread):
         view = self.view()
         return (int(view.budget) - int(view.spent)) // (max(self.usual_price(), 1) * FUEL_PER_CORE_SECOND)
 
+    def keeps(self, unit: WorkUnit, call: Call) -> bool:
+        """Return whether a miner has a unit from an earlier job. The first use waits for the offers."""
+        if self._machines is None:
+            self._threads.ask(self._survey(call), None)
+        kept = {each for machine in self._machines or () for each in machine.kept}
+        unit.match_kept(kept)
+        return unit.unit_id in kept
+
     def priced_unit(self, call: Call, make: Callable[[Call], WorkUnit]) -> WorkUnit:
         """Return the unit of a call, with a price for its GPUs. The first such call waits for the offers."""
         if not call.gpus or call.gpu_cores:

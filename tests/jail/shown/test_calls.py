@@ -227,15 +227,16 @@ def test_a_runner_keeps_its_connection_to_an_unchanged_database(project):
     assert project.value(script) == project.value(script)
 
 
-def test_a_joined_unit_ends_with_its_first_call_that_uses_the_project(project, monkeypatch):
+def test_joined_calls_return_their_own_changes_and_see_no_others(project, monkeypatch):
     monkeypatch.setattr(joined, "START_SECONDS", 100)
     assert project.files_of(project.run("pass", is_python=True)) == {}
-    scripts = b"result = 2", b"open('out', 'w').write('3')", b"open('never', 'w')"
+    scripts = b"result = 2", b"open('out', 'w').write('3')", b"open('out')"
     further = joined.pack_further([joined.FurtherCall(0, each, frozenset(), {}) for each in scripts])
     ended = project.run("result = 1", is_python=True, section=further)
     earlier = joined.split_earlier(ended.log, 4)[0]
-    assert [split_result(Status.OK, each.output)[0] for each in earlier] == [b"1", b"2"]
-    assert project.written_by(ended) == {"out": b"3"}
+    assert [split_result(Status.OK, each.output)[0] for each in earlier[:2]] == [b"1", b"2"]
+    assert [b"3" in each.files().in_memory.values() for each in earlier] == [False, False, True]
+    assert ended.status == Status.FAILED
 
 
 def test_a_file_that_a_call_leaves_open_is_complete(project):

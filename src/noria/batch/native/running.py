@@ -438,6 +438,7 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         "env": command.variables.env,
         "secrets": command.variables.secrets,
         "max_running": job.options.get("max_running") or least_limit,
+        "join": not command.halt,
         "allow": job.options.get("allow", ()),
         "progress": False,
         "logs": job.options.get("logs", False),

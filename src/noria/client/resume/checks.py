@@ -33,13 +33,15 @@ CONTRADICTED: Final = "a result that a second run did not confirm"
 class VerificationRecord(msgspec.Struct, frozen=True, array_like=True):
     """How a stored result was verified: its run's id, the options ``sample`` and ``audit``, and when.
 
-    `at` is the Unix time at which the result was saved.
+    `at` is the Unix time at which the result was saved. A miner's result `is_unsigned` if it has returned
+    ahead of a long call in its unit.
     """
 
     run: bytes
     sample: float
     audit: float
     at: float
+    is_unsigned: bool = False
 
 
 class ReuseChecks:
@@ -61,9 +63,9 @@ class ReuseChecks:
         """Return how a new result was checked."""
         self._chains.update(signed.receipt.genesis_root for signed in result.replicas)
         policy = self._policy
-        return VerificationRecord(
-            self.run, policy.sample if policy else 0, policy.audit if policy else 0, time.time()
-        )
+        if policy is None:
+            return VerificationRecord(self.run, 0, 0, time.time())
+        return VerificationRecord(self.run, policy.sample, policy.audit, time.time(), not result.replicas)
 
     def void(self, unit: bytes) -> None:
         """Keep later runs from reusing this run's result of a unit, whether or not it is saved yet."""
@@ -72,10 +74,10 @@ class ReuseChecks:
     def rerun_reason(self, checked: VerificationRecord, result: VerifiedResult) -> str:
         """Return why a stored result must run again; empty if it need not."""
         # This machine has computed the result itself, so it depends on no miner.
-        if result.own_run or not result.replicas:
+        if result.own_run or not (result.replicas or checked.is_unsigned):
             return ""
         policy = self._policy
-        count = len(result.replicas)
+        count = max(1, len(result.replicas))
         if policy is None or count < policy.replicas:
             return WEAKER
         # The default sample says next to nothing about one result, and is not worth paying for all again.

@@ -274,6 +274,8 @@ class Host:
         keys += [
             key for key, kept in self._kept.results.items() if kept.is_resumable and not kept.is_acknowledged
         ]
+        present = set(keys)
+        keys += [own for own, shared in self._runs.shared.items() if shared in present]
         units = [unit for requester, unit in keys if requester == account][:UNIT_NUMBERS_MAX]
         settings = self._settings
         if units:
@@ -365,6 +367,7 @@ class Host:
                 return Refused(unit.number, "machine", f"this miner {error}")
             return DriverOrder(driver, name, input_id, input_bytes(unit))
         order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
+        self._runs.adopt(order.key)
         self._forget_if_distrusted(order.key)
         problem = problem or price_lack(self._settings.gpu_cores, call)
         if call.connect and (missing := self._settings.connections.allowed.missing(call.connect)):
@@ -452,6 +455,8 @@ class Host:
                 needed.update((each.job.requester, result.unit) for result in each.results.values())
         running = {each.record.id for each in assignments if not each.closing}
         self._kept.sweep(running, needed, {each.principal for each in assignments if each.queued})
+        known = self._runs.running.keys() | self._kept.results.keys() if self._runs.shared else set()
+        self._runs.shared = {own: shared for own, shared in self._runs.shared.items() if shared in known}
         for owner in self._owners - running:
             self._tasks.spawn(asyncio.to_thread(self._machine.release, owner))
         self._owners &= running

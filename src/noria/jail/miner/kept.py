@@ -154,6 +154,13 @@ class KeptResults:
         if (kept := self.results.get(key)) is not None:
             self._journal.write_soon(journal_records.save_kept_result(*key, msgspec.msgpack.encode(kept)))
 
+    def rename(self, former: Key, key: Key) -> None:
+        """Give a result to another unit of its requester, unless it is gone or was acknowledged."""
+        if former in self.results and not self.results[former].is_acknowledged:
+            self.results[key] = self.results.pop(former)
+            self._journal.write_soon(journal_records.delete_kept_result(*former))
+            self.save(key)
+
     def delete(self, key: Key) -> None:
         """Delete a result, if it exists."""
         if (kept := self.results.pop(key, None)) is not None:

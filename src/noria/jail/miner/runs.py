@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -27,6 +28,7 @@ from noria.jail.miner.link import OrdersLink
 from noria.jail.miner.places import MachineCluster, QueuedRun
 from noria.jail.process import JailInterrupted
 from noria.jail.protocol.calls import Call
+from noria.jail.protocol.joined import split_earlier, split_section
 from noria.jail.protocol.shapes import TRANSFER_SECONDS, may_be_evicted, shape_of, stay_seconds
 from noria.jail.restarts import AWAY
 from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, BytesPart, Shape
@@ -37,8 +39,9 @@ from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
+from noria.work.errors import MalformedResult
 from noria.work.units.ids import BlobId, UnitId, blob_id
-from noria.work.units.logs import LogBuffer
+from noria.work.units.logs import LogBuffer, OnLog
 from noria.work.units.receipts import Status
 
 ORPHAN_SECONDS: Final = 60.0
@@ -53,6 +56,7 @@ _log = structlog.get_logger(__name__)
 class Running:
     """A call that reserves its share of the machine until its jail is idle or dead."""
 
+    key: Key
     call: Call
     assignment: int
     gpus: tuple[int, ...] = ()
@@ -243,6 +247,8 @@ class Runs:
     ----------
     running
         The calls to which an order can attach.
+    shared
+        For the own unit of a long call, the resumable unit that it has joined. A later job seeks the former.
     memory_bytes
         What services leave of the own machine's memory.
     """
@@ -262,6 +268,7 @@ class Runs:
         self.kept = kept
         self._on_change = on_change
         self.running: dict[Key, Running] = {}
+        self.shared: dict[Key, Key] = {}
         self._reserved: set[Running] = set()
         """The calls that hold a share of the machine. A killed one stays until its jail is dead."""
         self._tasks = BackgroundTasks("native calls")
@@ -333,17 +340,31 @@ class Runs:
             self._tasks.spawn(self._answer_again(order, kept))
             return
         if (running := self.running.get(key)) is None:
-            running = self.running[key] = Running(order.call, record.id, self.free_gpus(order.call) or ())
+            gpus = self.free_gpus(order.call) or ()
+            running = self.running[key] = Running(key, order.call, record.id, gpus)
             if order.call.project and unit.position is not None:
                 running.link = OrdersLink(unit.position)
             self._reserved.add(running)
-            self._tasks.spawn(self._run(key, running, unit))
+            self._tasks.spawn(self._run(running, unit))
         running.assignment = record.id
         running.job = record.job
         running.orders.append(order)
         if running.link is not None:
             running.link.attach(unit)
         unit.assignment.logs[unit.number] = running.log
+
+    def adopt(self, key: Key) -> None:
+        """Give an ordered unit the run or the result of the `shared` one, whose client has given that up."""
+        shared = self.shared.pop(key, None)
+        if shared is None or key in self.running or key in self.kept.results:
+            return
+        if (running := self.running.pop(shared, None)) is None:
+            self.kept.rename(shared, key)
+            return
+        while running.orders:
+            running.orders.pop().future.cancel()
+        running.key = key
+        self.running[key] = running
 
     def kill(self, key: Key, reason: str) -> None:
         """End a call at no cost. Its cores stay reserved until the jail is dead."""
@@ -393,17 +414,17 @@ class Runs:
                 self.kept.delete(order.key)
             order.fail(error)
 
-    async def _run(self, key: Key, running: Running, unit: OrderedUnit) -> None:
+    async def _run(self, running: Running, unit: OrderedUnit) -> None:
         spool = self.kept.new_file()
         is_kept = False
         try:
-            is_kept = await self._run_and_keep(key, running, unit, spool)
+            is_kept = await self._run_and_keep(running, unit, spool)
         except Exception as error:
             for order in running.orders:
                 order.fail(error)
         finally:
-            if self.running.get(key) is running:
-                del self.running[key]
+            if self.running.get(running.key) is running:
+                del self.running[running.key]
             self._reserved.remove(running)
             if running.link is not None:
                 running.link.close()
@@ -414,10 +435,11 @@ class Runs:
         if not is_kept:
             await asyncio.to_thread(self.kept.remove, spool)
 
-    async def _run_and_keep(self, key: Key, running: Running, unit: OrderedUnit, spool: Path) -> bool:
+    async def _run_and_keep(self, running: Running, unit: OrderedUnit, spool: Path) -> bool:
         """Return whether the call has an outcome, which a stopped one has not."""
         call = running.call.as_replica() if unit.assignment.job.replicas > 1 else running.call
         record = unit.assignment.record
+        key = running.key
         # Most first runs need not wait: if a crash loses their count, the call only gets one further run.
         if unit.start_written is not None and (unit.starts or call.connect):
             await asyncio.wait([unit.start_written])
@@ -431,7 +453,7 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         requester = f"0x{key[0].hex()}"
         log("native_call_started", requester=requester, runs=what, cores=call.cores)
-        common = record.id, call, payload, unit.files, spool, running.log.write
+        common = record.id, call, payload, unit.files, spool, self._log_writer(running, payload)
         if isinstance(self._machine, MachineCluster):
             running.run = self._machine.start(*common, key[0], lambda: bool(running.orders), running.link)
         else:
@@ -475,8 +497,24 @@ class Runs:
         for order in running.orders:
             order.answer(kept, ended.output, ended.log)
         # The orders get their receipts in the loop's next turn. Coming last, the row shares that write.
-        self.kept.add(key, kept)
+        self.kept.add(running.key, kept)
         return True
+
+    def _log_writer(self, running: Running, payload: memoryview) -> OnLog:
+        """Return what takes a run's log from any thread. Its first line tells which joined call is long."""
+        if not (running.call.is_resumable and running.call.command and (found := split_section(payload))):
+            return running.log.write
+        own_units = found[0].own_units
+        loop = asyncio.get_running_loop()
+
+        def write(offset: int, data: bytes) -> None:
+            running.log.write(offset, data)
+            with suppress(MalformedResult, RuntimeError):
+                if not offset and (line := split_earlier(data, len(own_units))):
+                    own = running.key[0], own_units[len(line[0])]
+                    loop.call_soon_threadsafe(self.shared.setdefault, own, running.key)
+
+        return write
 
 
 async def load_parts(uploads: UploadStore, parts: Sequence[BytesPart | BlobPart]) -> list[bytes]:

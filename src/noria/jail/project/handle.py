@@ -274,7 +274,7 @@ class ProjectServer:
         if not found["is_partial"] and sum(map(len, texts)) <= OBSERVED_BYTES_MAX:
             seen = {"looked": looked, "listed": list(listed), "names": names, "read": read}
             report = msgspec.structs.replace(report, is_partial=False, **seen)
-        # A report ends a joined unit, and only `resume` needs to know what the runner has observed before.
+        # A report takes room in a joined unit, and only `resume` needs what the runner has observed before.
         if report == ProjectReport() and not (self._runner and self._call.is_resumable):
             return None
         if self._call.command:

@@ -8,14 +8,18 @@ earlier ones form the log's first line, which also travels while the unit runs.
 from __future__ import annotations
 
 import base64
+import io
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Annotated, Final, Self
 
 import msgspec
 
-from noria.jail.protocol.calls import FOLDER_BYTES_MAX, Call
+from noria.jail.protocol.calls import FOLDER_BYTES_MAX, Argument, Call, OutputPath
+from noria.jail.protocol.outputs import split_output
 from noria.jail.run import Ended
 from noria.market.call_usage import JOINED_MARK, CallUsage, usage_in
 from noria.native.bootstrap.references import SECTION
@@ -34,26 +38,36 @@ SECTION_BYTES_MAX: Final = 192 << 10
 """With the first call's small parts, this fits into an order."""
 OUTCOMES_BYTES_MAX: Final = 18 << 10
 """In Base64, they fit into the first 28 KiB of a log, which are never cut."""
-OUTCOME_BYTES: Final = 16
+OUTCOME_BYTES: Final = 20
 """What the encoding adds to one outcome, at most."""
 START_SECONDS: Final = 0.6
 """No call begins after this time, which is twice that of a full unit. A call that takes it is *long*."""
 FETCH_SECONDS: Final = 2.0
 """A client has this long to fetch the first line, before the last call's prints may push it out."""
 LINE_START: Final = f"\n{JOINED_MARK}".encode()
+_PER_CALL: Final = msgspec.Meta(max_length=CALLS_MAX)
 
 
 class FurtherCall(msgspec.Struct, frozen=True, array_like=True):
     """How a call differs from its unit's first one.
 
     Its payload has the first one's `shared_bytes` after the section, and then its `own`. Its folder lacks the
-    `removed` paths, and has the `added` ones with this content.
+    `removed` paths, and has the `added` ones with this content. Its header has its own `arguments` after the
+    program, and its own `outputs`. It `is_serial` if it must see what the calls before it have written.
     """
 
     shared_bytes: Annotated[int, msgspec.Meta(ge=0)]
     own: bytes
     removed: frozenset[str]
     added: dict[str, bytes]
+    arguments: tuple[Argument, ...] = ()
+    outputs: tuple[OutputPath, ...] = ()
+    is_serial: bool = False
+
+    def header_beside(self, first: Call) -> Call:
+        """Return the call's header. Without the project view, a jail is made for its first call's outputs."""
+        command = first.command and (first.command[0], *self.arguments)
+        return msgspec.structs.replace(first, command=command, outputs=self.outputs if first.project else ())
 
     def folder_beside(self, first: FolderSource | None) -> FolderSource | None:
         """Return the call's files, or raise `InvalidFolder`."""
@@ -71,21 +85,51 @@ class FurtherCall(msgspec.Struct, frozen=True, array_like=True):
 
 
 class EarlierOutcome(msgspec.Struct, frozen=True, array_like=True):
-    """The outcome of a call that has returned, and was not its unit's last. It pays for its time."""
+    """The outcome of a call that has returned, and was not its unit's last. It pays for its time.
+
+    `spool` has the distinct chunks of the files that its `output` lists.
+    """
 
     milliseconds: Annotated[int, msgspec.Meta(ge=0, le=2**32)]
     output: bytes
     log: bytes
+    spool: bytes = b""
+
+    def files(self) -> FolderSource:
+        """Return the call's new files, or raise `MalformedResult`."""
+        folder = split_output(self.output)[1]
+        spool = io.BytesIO(self.spool)
+        chunks = {chunk: spool.read(size) for chunk, size in folder.chunks.items()}
+        if folder.size > OUTCOMES_BYTES_MAX or any(blob_id(data) != chunk for chunk, data in chunks.items()):
+            raise MalformedResult("a miner has sent damaged files of a joined call: try join=False")
+        return FolderSource(folder, {}, in_memory=chunks)
 
 
-_CALLS: Final = msgspec.msgpack.Decoder(Annotated[list[FurtherCall], msgspec.Meta(max_length=CALLS_MAX - 1)])
+class JoinedSection(msgspec.Struct, frozen=True, array_like=True):
+    """A unit's further calls. A resumable one also has the ids of all its calls' `own_units`."""
+
+    further: Annotated[list[FurtherCall], msgspec.Meta(max_length=CALLS_MAX - 1)]
+    own_units: Annotated[list[Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]], _PER_CALL]
+
+
+_SECTIONS: Final = msgspec.msgpack.Decoder(JoinedSection)
 _OUTCOMES: Final = msgspec.msgpack.Decoder(list[EarlierOutcome])
 
 
-def pack_further(calls: Sequence[FurtherCall]) -> bytes:
+def pack_further(calls: Sequence[FurtherCall], own_units: Sequence[bytes] = ()) -> bytes:
     """Return the section with these calls."""
-    data = msgspec.msgpack.encode(calls)
+    data = msgspec.msgpack.encode((calls, own_units))
     return SECTION.pack(JOINED, len(data)) + data
+
+
+def split_section(rest: memoryview) -> tuple[JoinedSection, memoryview] | None:
+    """Read what follows the bootstrap in an untrusted payload. An invalid section counts as none."""
+    kind, length = SECTION.unpack_from(rest) if len(rest) >= SECTION.size else (0, 0)
+    end = SECTION.size + length
+    if kind == JOINED and length <= SECTION_BYTES_MAX:
+        with suppress(ValueError, RecursionError, msgspec.MsgspecError):
+            return _SECTIONS.decode(rest[SECTION.size : end]), rest[end:]
+    return None
 
 
 def pack_earlier(outcomes: Sequence[EarlierOutcome]) -> bytes:
@@ -110,14 +154,14 @@ def split_earlier(log: bytes, calls: int) -> tuple[list[EarlierOutcome], bytes] 
         raise MalformedResult("a miner has sent invalid outcomes of joined calls: try join=False") from None
     if len(outcomes) >= calls or not all(is_plain(Status.OK, each.output, each.log) for each in outcomes):
         raise MalformedResult("a miner has sent impossible outcomes of joined calls: try join=False")
+    for each in outcomes:
+        each.files()
     return outcomes, log[end + 1 :]
 
 
 def is_plain(status: Status, output: bytes, log: bytes) -> bool:
-    """Return whether an outcome is small and has no files, so that it could be an earlier one."""
-    if status != Status.OK or len(output) + len(log) + OUTCOME_BYTES > OUTCOMES_BYTES_MAX:
-        return False
-    return output[4 + int.from_bytes(output[:4], "little") :] == EMPTY_FOLDER.manifest
+    """Return whether an outcome is a small success, and so could be an earlier one."""
+    return status == Status.OK and _size(output, log) <= OUTCOMES_BYTES_MAX
 
 
 class JoinedRun:
@@ -154,18 +198,13 @@ class JoinedRun:
     def of(
         cls, rest: memoryview, folder: FolderSource | None, on_log: OnLog | None, *, is_local: bool
     ) -> Self | None:
-        """Read what follows the bootstrap in an untrusted payload. An invalid section counts as none."""
-        if len(rest) < SECTION.size:
-            return None
-        kind, length = SECTION.unpack_from(rest)
-        if kind != JOINED or length > SECTION_BYTES_MAX:
-            return None
-        end = SECTION.size + length
-        try:
-            further = _CALLS.decode(rest[SECTION.size : end])
-        except (ValueError, RecursionError, msgspec.MsgspecError):
-            return None
-        return cls(rest[end:], folder, further, on_log, is_local=is_local)
+        """Return the account for what follows a unit's bootstrap; None if the unit has only one call."""
+        found = split_section(rest)
+        return cls(found[1], folder, found[0].further, on_log, is_local=is_local) if found else None
+
+    def header(self, first: Call) -> Call:
+        """Return the present call's header, given that of the unit."""
+        return self._further[len(self._earlier) - 1].header_beside(first) if self._earlier else first
 
     def log(self, offset: int, data: bytes) -> None:
         """Take a piece of the running call's log."""
@@ -199,30 +238,32 @@ class JoinedRun:
 
     def next_after(self, ended: Ended) -> FurtherCall | None:
         """Return the call that may follow one with this outcome."""
-        # An agent waits to see whether a shutdown has caused the success of such a call.
-        is_doubtful = ended.catches_sigterm or ended.has_children
-        if ended.has_raised or is_doubtful or not is_plain(ended.status, ended.output, ended.log):
+        if ended.has_raised or ended.status != Status.OK or len(self._earlier) == len(self._further):
             return None
         is_late = self._line or time.monotonic() > self._began + START_SECONDS
-        if is_late or _size(ended) > self._room or len(self._earlier) == len(self._further):
+        if is_late or _size(ended.output, ended.log) > self._room:
             return None
-        return self._further[len(self._earlier)]
+        following = self._further[len(self._earlier)]
+        # A call's changes reach the project only through the client.
+        return None if following.is_serial and split_output(ended.output)[1].entries else following
 
     def folder_of(self, call: FurtherCall) -> FolderSource | None:
         """Return a further call's files, or raise `InvalidFolder`."""
         return call.folder_beside(self._first_folder)
 
-    def advance(self, ended: Ended, call: FurtherCall, folder: FolderSource | None) -> None:
-        """Keep the present call's outcome, and go on to the next."""
-        self._earlier.append(EarlierOutcome(max(1, ended.milliseconds), ended.output, ended.log))
+    def advance(self, ended: Ended, call: FurtherCall, folder: FolderSource | None, spool: Path) -> None:
+        """Keep the present call's outcome with its `spool`, and go on to the next, or raise `OSError`."""
+        chunks = spool.read_bytes() if split_output(ended.output)[1].chunks else b""
+        spool.unlink(missing_ok=True)
+        self._earlier.append(EarlierOutcome(max(1, ended.milliseconds), ended.output, ended.log, chunks))
         self._latest = ended
         self._call_began = time.monotonic()
-        self._room -= _size(ended)
+        self._room -= _size(ended.output, ended.log)
         self._held = LogBuffer(2 * LOG_BYTES_MAX)
         self.payload = memoryview(b"".join((self._first[: call.shared_bytes], call.own)))
         self.folder = folder
 
-    def finish_before(self, failure: BaseException, call: Call) -> Ended | BaseException:
+    def finish_before(self, failure: BaseException, call: Call, spool: Path) -> Ended | BaseException:
         """End with the previous call after a machine's `failure`, so that only the present one runs again.
 
         The failure stays if there is no such call, or if the client may already have the earlier outcomes.
@@ -230,7 +271,10 @@ class JoinedRun:
         """
         if self._latest is None or self._line or self._is_local:
             return failure
-        self._earlier.pop()
+        try:
+            spool.write_bytes(self._earlier.pop().spool)
+        except OSError:
+            return failure
         return self.finish(self._latest, call)
 
     def finish(self, last: Ended, call: Call) -> Ended:
@@ -253,5 +297,7 @@ class JoinedRun:
         return replace(last, log=clip(log), milliseconds=min(milliseconds, passed, 1000 * call.seconds))
 
 
-def _size(ended: Ended) -> int:
-    return len(ended.output) + len(ended.log) + OUTCOME_BYTES
+def _size(output: bytes, log: bytes) -> int:
+    size = len(output) + len(log) + OUTCOME_BYTES
+    # A large output need not be parsed.
+    return size if size > OUTCOMES_BYTES_MAX else size + split_output(output)[1].size

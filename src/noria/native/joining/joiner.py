@@ -116,7 +116,10 @@ class Joiner:
                 call.future.cancel()
 
     def add(self, unit: WorkUnit, future: NativeFuture[Any], terms: JoinTerms, *, is_bounded: bool) -> None:
-        """Queue a call's unit, like `JobThread.add`."""
+        """Queue a call's unit, like `JobThread.add`. One that a miner has from an earlier run stays whole."""
+        if terms.header.is_resumable and self.job.keeps(unit, terms.header):
+            self.job.add(unit, future, is_bounded=is_bounded)
+            return
         call = JoinedCall(unit, future, terms)
         future.canceller = self._stop
         with self.lock:

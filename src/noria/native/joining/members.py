@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
+from noria.jail.protocol.calls import Call
 from noria.jail.protocol.joined import FurtherCall
 from noria.market.messages import PARTS_MAX
 from noria.market.requester.units import WorkUnit
@@ -17,19 +20,26 @@ if TYPE_CHECKING:
 
 OWN_BYTES_MAX: Final = 16 << 10
 """The most that a call adds to a unit in its payload, and again in files. More would travel as a blob."""
-PATH_BYTES: Final = 16
-"""What the encoding adds to a call, and to each of its paths, at most."""
-HEAD_PARTS: Final = 2
-"""The header and the bootstrap."""
+ID_BYTES: Final = 80
+"""Twice what a unit's id takes in a section, which also has that of the first call."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinTerms:
-    """What calls need in common beside their units, and how many of them the job's machines run at once."""
+    """A call's header and hints, and how many such calls the job's machines run at once.
 
-    header: Hashable
+    It `is_serial` if it must see the project as all earlier calls have left it.
+    """
+
+    header: Call
     hints: bytes
     at_once: Callable[[], int]
+    is_serial: bool
+
+    @property
+    def head_parts(self) -> int:
+        """The parts before the section: the header, and a function's bootstrap."""
+        return 1 if self.header.command else 2
 
 
 @dataclass(slots=True, eq=False)
@@ -50,7 +60,7 @@ class JoinedCall:
     def key(self) -> object:
         """Return the call's terms and its large data; None if its small data is too much."""
         unit = self.unit
-        parts = unit.parts[HEAD_PARTS:]
+        parts = unit.parts[self.terms.head_parts :]
         if (
             len(unit.parts) == PARTS_MAX
             or sum(len(one.data) for one in parts if not one.blob) > OWN_BYTES_MAX
@@ -58,13 +68,15 @@ class JoinedCall:
             return None
         blobs = [part.blob for part in parts if part.blob]
         large = [entry for entry in _entries(unit) if entry.size > OWN_BYTES_MAX]
-        return unit.kind, unit.wish, self.terms.header, self.terms.hints, blobs, large
+        common = msgspec.structs.replace(self.terms.header, command=(), outputs=())
+        return unit.kind, unit.wish, common, self.terms.hints, blobs, large
 
     def beside(self, first: JoinedCall) -> FurtherCall | None:
         """Return how the call differs from a unit's first one; None if that is too much, or unreadable."""
-        parts = self.unit.parts[HEAD_PARTS:]
+        terms = self.terms
+        parts = self.unit.parts[terms.head_parts :]
         shared = 0
-        for own, other in zip(parts, first.unit.parts[HEAD_PARTS:], strict=False):
+        for own, other in zip(parts, first.unit.parts[terms.head_parts :], strict=False):
             if own.data != other.data:
                 break
             shared += 1
@@ -86,6 +98,9 @@ class JoinedCall:
             b"".join(part.data for part in parts[shared:]),
             frozenset(entry.path for entry in others - entries),
             contents,
+            terms.header.command[1:],
+            terms.header.outputs,
+            terms.is_serial,
         )
 
     def _content(self, entry: Entry) -> bytes:
@@ -95,8 +110,7 @@ class JoinedCall:
 
 def packed_bytes(call: FurtherCall) -> int:
     """Return a bound for a call's size in its section."""
-    paths = sum(len(path.encode()) + PATH_BYTES for path in (*call.removed, *call.added))
-    return 2 * PATH_BYTES + len(call.own) + paths + sum(map(len, call.added.values()))
+    return len(msgspec.msgpack.encode(call)) + ID_BYTES
 
 
 def _entries(unit: WorkUnit) -> tuple[Entry, ...]:

@@ -16,7 +16,7 @@ from noria.jail.protocol.joined import LINE_START, EarlierOutcome, FurtherCall, 
 from noria.market.call_usage import without_last_usage
 from noria.market.requester.units import LiveLog, WorkUnit, make_part
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.native.joining.members import HEAD_PARTS, JoinedCall
+from noria.native.joining.members import JoinedCall
 from noria.native.result import NativeResult
 from noria.primitives.types import Wei
 from noria.work.errors import MalformedResult
@@ -72,11 +72,13 @@ class SharedUnit:
         self._is_announced = False
         self._began = time.monotonic()
         first = calls[0].unit
+        head = calls[0].terms.head_parts
+        own_units = [call.unit.unit_id for call in calls if call.terms.header.is_resumable]
         self._fuel_per_millisecond = calls[0].future.priced_cores * FUEL_PER_CORE_SECOND // 1000
         self.owner: NetworkFuture[None] = NetworkFuture(first.label, lambda _: None)
         unit = self.owner.unit = _SharedWork(
             PROGRAM,
-            (*first.parts[:HEAD_PARTS], make_part(pack_further(further)), *first.parts[HEAD_PARTS:]),
+            (*first.parts[:head], make_part(pack_further(further, own_units)), *first.parts[head:]),
             first.fuel_limit,
             on_result=self._receive,
             on_error=self._fail,
@@ -194,7 +196,7 @@ class SharedUnit:
                 # This machine's jail signs nothing.
                 if not self._joiner.is_local:
                     call.future.payment = self._payment
-                stack.callback(call.unit.on_result, result)
+                stack.callback(call.unit.on_result, _with_own_id(result, call))
 
     def _fail(self, error: Exception) -> None:
         self.owner.unit = None
@@ -267,9 +269,16 @@ class _SharedLog:
 
 
 def _own_result(whole: NativeResult, outcome: EarlierOutcome) -> NativeResult:
+    files = outcome.files()
     return replace(
-        whole, status=Status.OK, output=outcome.output, log=outcome.log, files=None, release=lambda: None
+        whole, status=Status.OK, output=outcome.output, log=outcome.log, files=files, release=lambda: None
     )
+
+
+def _with_own_id(result: NativeResult, call: JoinedCall) -> NativeResult:
+    """Name a result after its call's own unit, if files or a resume folder must tell it from the others."""
+    is_named = call.terms.header.is_resumable or (result.files and result.files.folder.entries)
+    return replace(result, unit_id=call.unit.unit_id) if is_named else result
 
 
 def _shares(total: int, weights: Sequence[int]) -> list[int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
+from concurrent.futures import InvalidStateError
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -140,7 +141,9 @@ class NativeTier:
         return replace(report.files(), changes=report.changes(split_output(result.output)[1]))
 
     def receipt(self, name: str, result: VerifiedResult) -> object:
-        """Return the miners' receipts."""
+        """Return the miners' receipts, or raise `InvalidStateError` for a command that has shared a unit."""
         from noria.client.receipt_files import JobReceipt
 
+        if any(signed.receipt.unit_id != result.unit_id for signed in result.replicas):
+            raise InvalidStateError(f"{name} has shared a unit: pass join=False to keep each call's receipt")
         return JobReceipt(name, result)
