@@ -166,7 +166,7 @@ def test_a_failure_has_a_reason_and_a_log(bench):
     ended = bench.run("echo out; echo err >&2; exit 3")
     assert (ended.status, ended.output, without_usage(ended.log)) == (
         Status.FAILED,
-        b"exit code 3",
+        b"exit code 3\0stdout\4\0\0\0out\n",
         b"out\nerr\n",
     )
     assert bench.run("kill -SEGV $$").output == b"signal SIGSEGV"

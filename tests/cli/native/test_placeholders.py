@@ -32,6 +32,7 @@ def plan(command: str, *lists: list[str], variables: tuple[str, ...] = ()) -> li
     [
         ("sub.dir/a.tar.gz", ("sub.dir/a.tar", "a.tar.gz", "sub.dir", "a.tar")),
         ("sub.dir/bar", ("sub.dir/bar", "bar", "sub.dir", "bar")),
+        ("//a", ("//a", "a", "/", "a")),
         (".rc", ("", ".rc", ".", "")),
         ("/a/", ("/a/", "", "/", "")),
     ],

@@ -20,7 +20,7 @@ _PARTS: Final[dict[str, Callable[[str], str]]] = {
     "": str,
     ".": lambda path: _EXTENSION.sub("", path),
     "/": posixpath.basename,
-    "//": lambda path: posixpath.dirname(path.rstrip("/") or path) or ".",
+    "//": lambda path: posixpath.dirname(path.rstrip("/")).rstrip("/") or ("/" if path[0] == "/" else "."),
     "/.": lambda path: _EXTENSION.sub("", posixpath.basename(path)),
 }
 _PLACEHOLDER: Final = re.compile(
