@@ -20,6 +20,7 @@ from noria.client.job import thread, unit_queue
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt_file
 from noria.functions.capture.origins import CannotTravel
 from noria.functions.results.decode import RemoteTraceback
+from noria.market.requester.call_table import read_calls
 from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent, NotFunded
 from noria.market.requester.journal import JobJournal
@@ -310,8 +311,9 @@ def test_the_journal_names_each_unit_once_and_groups_the_failures(own: World, tm
         closing(JobJournal(tmp_path / "jobs.sqlite")) as journal,
         closing(UnitListing(journal, 1)) as listing,
     ):
-        labels, summary = [result.label for result, _ in listing.result_page(0, 9)], listing.summary()
-    assert labels == ["item 0: int('nine')", "multiply(6, 7)", "items 0 to 1, first multiply(2, 4)"]
+        rows, summary = read_calls(journal, journal.jobs()[0]).rows, listing.summary()
+    labels = [f"{row.name}: {row.text}" for row in rows]
+    assert labels == ["item 0: int('nine')", "call 0: multiply(6, 7)", "items 0 to 1: first multiply(2, 4)"]
     assert [(each.kind, each.units) for each in summary.failures] == [("ValueError", 1)]
     assert (sum(summary.done), sum(sum(lane.results) for lane in summary.lanes.values())) == (3, 6)
 

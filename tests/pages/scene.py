@@ -128,6 +128,8 @@ def assert_accessible(tab: Tab, url: str, axe: Path) -> None:
         tab.display(width, scheme)
         assert not (found := tab.violations(axe)), (url, scheme, found)
         boxes = "[...document.querySelectorAll('html, section, .notice')]"
+        if width < 400:
+            boxes = boxes.replace(".notice", ".notice, .scroll, pre")
         clipped = f"{boxes}.filter(e => e.scrollWidth > e.clientWidth)"
         assert tab.run(f"{clipped}.map(e => e.innerText)") == [], url
     tab.choose("Resume")

@@ -9,7 +9,7 @@ from noria.node.devnet.creation import _free_ports
 from noria.primitives.hashes import keccak256
 from tests.cli.command import noria_dev, rpc
 from tests.node.networks import wait_for
-from tests.pages.scene import DEFUSED, HOSTILE, assert_accessible
+from tests.pages.scene import DEFUSED, HOSTILE, assert_accessible, noria_web
 
 pytestmark = pytest.mark.long
 TOP_ROW = "document.querySelector('tbody a')?.textContent"
@@ -107,6 +107,7 @@ def test_search_finds_things_or_keeps_the_input(tab, dev):
         receipt["transactionHash"]: "21,000 of 200,000",
         "AB" * 20: "1.000000000000000001 NOR",
         receipt["blockHash"]: "succeeded",
+        f"tx {receipt['transactionHash']}": "21,000 of 200,000",
     }.items():
         tab.search(query)
         tab.sees(text)
@@ -213,7 +214,14 @@ def test_the_decoder_agrees_with_eth_abi_and_refuses_malformed_data(tab, dev):
     selector = keccak256(f"Bad({','.join(types)})".encode())[:4].hex()
     tab.open(dev)
     owner, abi = "0x" + "ef" * 20, json.dumps([{"type": "error", "name": "Bad", "inputs": inputs}])
-    tab.run(f"import('/abi.js').then(abi => abi.addAbi({owner!r}, {abi!r}))")
+    add = f"import('/abi.js').then(abi => abi.addAbi({owner!r}, ABI)).catch(error => error.message)"
+    for bad, message in (
+        ([{"type": "tuple"}], "a tuple must list its components"),
+        ([None], "undefined is not a type"),
+        ("uint8", "an entry must list its inputs"),
+    ):
+        assert tab.run(add.replace("ABI", repr(json.dumps([{"type": "error", "inputs": bad}])))) == message
+    assert tab.run(add.replace("ABI", repr(abi))) is None
 
     def decoded(data):
         return tab.run(f"""import('/abi.js').then(async ({{decode}}) => {{
@@ -232,11 +240,30 @@ def test_the_page_reports_a_killed_node_and_follows_the_next_chain_on_its_port(t
         mine(first.url, 9)
         tab.open(first.url)
     tab.sees("trying again")
+    tab.search("7")
+    tab.sees("The server does not answer.")
     assert tab.run(TOP_ROW) == "9"
     with noria_dev(port=port) as second:
         tab.until(f"{TOP_ROW} == {mine(second.url, 2)}")
         assert len(tab.table("Latest blocks")) == 3
         tab.until("!connection.textContent")
+        assert tab.text("#not-found") == ""
+
+
+def test_noria_web_says_on_every_page_that_no_node_answers(tab, tmp_path):
+    [port] = _free_ports(1)
+    home = {"HOME": str(tmp_path), "NORIA_JOBS": str(tmp_path / "jobs.sqlite")}
+    with noria_web(home | {"NORIA_NODE": f"http://127.0.0.1:{port}"}) as web:
+        for path in ("mine", ""):
+            tab.open(f"{web}#/{path}")
+            tab.sees("No node answers, trying again.")
+            assert "refused" not in tab.text("body")
+        tab.search("7")
+        tab.until("document.querySelector('#not-found').textContent.includes('none answers')")
+        with noria_dev(port=port):
+            tab.sees("Latest blocks")
+            tab.until("!connection.textContent")
+            assert tab.text("#not-found") == ""
 
 
 def test_numbers_are_rounded_for_reading_or_exact(tab, dev):
@@ -255,6 +282,17 @@ def test_numbers_are_rounded_for_reading_or_exact(tab, dev):
         "percent('0', 0n)": "0%",
     }
     assert {call: tab.run(f"import('/format.js').then(f => f.{call})") for call in expected} == expected
+
+
+def test_joined_emoji_and_persian_stay_whole_and_long_text_folds_between_words(tab, dev):
+    tab.open(dev)
+    kept = "\U0001f469\u200d\U0001f52c \u0645\u06cc\u200c\u0631\u0648\u0645"
+    text = json.dumps(f"{kept} pay\u200dpal \xe9\u202e")
+    assert (
+        tab.run(f"import('/format.js').then(f => f.printable({text}))") == f"{kept} pay\ufffdpal \xe9\ufffd"
+    )
+    start = tab.run("import('/text.js').then(t => t.untrusted('tangent '.repeat(50))[0].children[0])")
+    assert start.split() == ["tangent"] * 37
 
 
 def test_the_price_of_a_data_sets_answer_is_not_shown_per_core_hour(tab, dev):

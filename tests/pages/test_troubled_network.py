@@ -97,7 +97,7 @@ def job_that_loses_a_miner(tab, scene):
         job.wait(300)
     tab.open(f"{scene.web}#/mine/1")
     assert tab.facts()["Units done"] == "600 of 600"
-    assert tab.table("Units")[0]["Status"] == "raised"
+    assert tab.table("Calls")[0]["State"] == "failed"
     tab.open(f"{scene.node}#/network")
     tab.sees("missed")
 

@@ -228,14 +228,20 @@ def check_bad_answers(tab, scene):
 
 
 def check_outputs(tab, scene):
-    tab.open(f"{scene.web}#/mine/1")
+    tab.open(f"{scene.web}#/jobs")
+    tab.search("job 1")
+    tab.sees("My job 1")
+    tab.until(LOADED)
     assert tab.facts()["Units done"] == "2 of 2"
+    assert "Core hours" not in tab.text()
+    budget = tab.table("Latest payments")[-1]
+    assert (budget["Payment"], budget["Amount"]) == ("budget", "3 NOR")
     assert wei(tab, "Spent") == int(scene.call("noria_job", 1)["committed_wei"])
     edit(tab, "jobs_show", spent_wei=str(2**53 + 1))
     tab.open(f"{scene.web}#/mine")
     tab.open(f"{scene.web}#/mine/1")
     assert wei(tab, "Spent") == 2**53 + 1
-    assert sorted(row["Input"][-5:] for row in tab.table("Units")) == ["a.png", "b.svg"]
+    assert sorted(row["Input"][-5:] for row in tab.table("Calls")) == ["a.png", "b.svg"]
     assert [(row["Results"], row["Failed"]) for row in tab.table("Timeline")] == [("2", "0")]
     # An SSH tunnel shows the server under another name.
     tab.open(f"{scene.web.replace('127.0.0.1', 'localhost')}#/mine/1")
@@ -243,34 +249,56 @@ def check_outputs(tab, scene):
     tab.send("Page.reload")
     tab.until(f"!window.left && {LOADED}")
     assert tab.run("[document.cookie, localStorage.length, sessionStorage.length]") == ["", 0, 0]
-    picture, drawing = sorted(scene.call("jobs_units", 1)["units"], key=lambda unit: unit["output"])
-    tab.choose(picture["unit"][:8])
+    picture, drawing = sorted(tab.table("Calls"), key=lambda row: row["Input"])
+    tab.choose(picture["Call"])
     tab.until("document.querySelector('main img')?.naturalWidth === 7")
-    tab.choose(drawing["unit"][:8])
-    tab.sees(drawing["output"])
+    tab.choose(drawing["Call"])
+    tab.sees("it is not a PNG")
     assert tab.run("document.querySelectorAll('main img, main svg:not(.chart)').length") == 0
 
 
+def check_calls(tab, scene):
+    tab.display(390, "light")
+    tab.open(f"{scene.web}#/mine/12")
+    tab.sees("1 running, 3 failed, 247 done")
+    rows = tab.table("Calls")
+    assert [row["State"] for row in rows] == ["running"] + ["failed"] * 3 + ["done"] * 46
+    assert rows[3] == {
+        "Call": "line 250",
+        "State": "failed",
+        "Machine": "0x020202…0202",
+        "Time": "1.50 s",
+        "Memory": "12 MiB",
+        "Exit status": "exit code 3",
+        "Input": DEFUSED.replace("\ufffd", "?"),
+    }
+    tab.choose("line 251")
+    tab.sees("noria job cancel 12 --line 251@251")
+    tab.choose("line 250")
+    tab.sees("the end")
+    assert tab.text(".log") == "blue\n" + HOSTILE.replace("\u202e", "\\u202e") * 300 + "the end"
+    assert "noria job cancel 12 --line" not in tab.text()
+    assert tab.run("document.querySelectorAll('main img').length") == 0
+    texts = "[...document.querySelectorAll('td, td *, pre')].filter(each => !each.closest('svg'))"
+    assert tab.run(f"Math.max(...{texts}.map(each => each.getBoundingClientRect().right))") <= 390
+    tab.display(1200, "light")
+    tab.choose("Next page")
+    tab.sees("Previous page")
+    assert tab.table("Calls")[0]["Call"] == "line 47"
+    tab.run("document.querySelector('main input').focus()")
+    tab.send("Input.insertText", text="line 200")
+    tab.sees("line 200")
+    assert [row["Input"] for row in tab.table("Calls")] == ["fit(200)"]
+    tab.open(f"{scene.web}#/mine")
+
+
 def check_a_waiting_job(tab, scene):
-    tab.open(f"{scene.web}#/mine/2")
+    tab.open(f"{scene.web}#/mine/12")
     assert "yet to read its miners" in tab.text(".part")
     assert tab.facts()["Title"] == DEFUSED
     tab.sees("a run on this machine contradicts")
     tab.sees(f"[{DEFUSED}] epoch 1")
     tab.sees(f"[{DEFUSED}] {DEFUSED}")
-    rows = tab.table("Units")
-    assert [row["Status"] for row in rows] == ["raised", "raised", "failed"] + ["ok"] * 197
-    assert rows[3]["Input"] == "line 1: fit(1)"
-    tab.choose(rows[2]["Unit"])
-    tab.choose("more characters")
-    assert tab.text("dd pre bdi") == (DEFUSED * 10)[:300]
-    assert len(tab.text("dd pre")) > 15_000
-    assert "\u202e" not in tab.text()
-    assert tab.run("document.querySelectorAll('main img').length") == 0
-    tab.choose("Next page")
-    tab.sees("Previous page")
-    assert len(tab.table("Units")) == 50
-
     raised, failed = tab.table("Failures")
     assert (raised["Units"], raised["Failure"]) == ("2", f"{DEFUSED}: bad 100")
     assert (raised["Raised in"], failed["Failure"], failed["First input"]) == (
@@ -278,8 +306,6 @@ def check_a_waiting_job(tab, scene):
         "failed",
         DEFUSED,
     )
-    tab.choose("Show the units")
-    tab.sees("line 200: fit(200)")
     assert [(row["Results"], row["Failed"]) for row in tab.table("Timeline")] == [("250", "3")]
     assert sum(int(row["Units done"]) for row in tab.table("Throughput")) == 250
     tab.sees("0.99 units per second on average")  # 250 units in 63 steps of 4 s.
@@ -290,16 +316,15 @@ def check_a_waiting_job(tab, scene):
     summary = scene.call("jobs_show", 2)["summary"] | {"step_seconds": 0.5, "done": late}
     summary["lanes"] = [summary["lanes"][0] | {"results": late, "failed": [0] * 38}]
     edit(tab, "jobs_show", summary=summary, native="native results are not verified")
-    tab.open(f"{scene.web}#/mine/2")
+    tab.open(f"{scene.web}#/mine/entry/2")
     tab.sees("0.11 units per second on average")
     tab.sees("a miner's results in 0.5 s")
     assert [row["Per second"] for row in tab.table("Timeline")] == ["0.11"]
 
     tab.open(f"{scene.web}#/mine")
     edit(tab, "jobs_show", summary=None)
-    tab.open(f"{scene.web}#/mine/2")
-    tab.sees("each replica has a row")
-    assert (len(tab.table("Units")), "Timeline" in tab.text()) == (200, False)
+    tab.open(f"{scene.web}#/mine/12")
+    assert (len(tab.table("Calls")), "Timeline" in tab.text()) == (50, False)
 
     tab.open(f"{scene.web}#/mine")
     tab.sees("on another chain")
@@ -341,6 +366,17 @@ def check_a_group_on_a_laptop(tab, scene):
     tab.run("import('./menu.js').then((menu) => menu.loadMenu())")
     assert "This node" not in tab.text()
     assert "My miner" not in tab.text("nav")
+    place = {"price_wei": "1000", "committed_wei": str(90 * 10**15)}
+    edit(tab, "noria_job", "result.places[0]", **place)
+    edit(tab, "jobs_show", core_hours=2.5)
+    for path in ("job/1", "mine/1"):
+        tab.open(f"{scene.web}#/{path}")
+        names = list(tab.facts())
+        assert tab.facts()["Core hours"] == "2.5"
+        assert names.index("Core hours") < names.index("Spent" if "mine" in path else "Budget")
+    edit(tab, "group_find", "message", result=["0x" + "ab" * 20])
+    tab.search("Ada Lovelace")
+    tab.sees("0x" + "ab" * 20)
     tab.run("tap.edits = {}")
 
 
@@ -354,6 +390,7 @@ def test_the_pages_show_the_data_of_the_node_and_the_journal(tab, scene):
     check_a_slashed_founder(tab, scene)
     check_bad_answers(tab, scene)
     check_outputs(tab, scene)
+    check_calls(tab, scene)
     check_a_waiting_job(tab, scene)
     check_a_group_on_a_laptop(tab, scene)
 

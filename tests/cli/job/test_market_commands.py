@@ -189,9 +189,9 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
     with web(user) as ask:
         shown = ask("jobs_show", 1)
         assert (shown["results"], shown["chain"]["state"]) == (str(out), "ended")
-        raised = ask("jobs_units", 1, True)["units"]
-        assert [unit["status"] for unit in raised] == ["raised"] * 2
-        assert re.search("(?s)saw bad.*ValueError: not this", ask("jobs_log", 1, raised[0]["key"]))
+        raised, *others = ask("jobs_calls", 1)["calls"]
+        assert [call["state"] for call in (raised, *others)].count("failed") == 1
+        assert re.search("(?s)saw bad.*ValueError: not this", ask("jobs_call", 1, raised["key"])["log"])
         assert ask("noria_account", shown["requester"])["opened"][0]["args"]["budget"] == shown["budget_wei"]
     days = [day for node in user.network.nodes for day in rpc(node.rpc_url, "noria_earningsByDay")["days"]]
     assert sum(day["units"] for day in days) >= 10
@@ -231,8 +231,9 @@ def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path
     assert [rows[0][name] for name in shared] == [here[name] for name in shared]
     assert [(results / f"{name}.out").read_text() for name in ("one", "two")] == ["to be", "or not to be"]
     with web(user) as ask:
-        units = ask("jobs_units", ask("jobs_list")["jobs"][0]["id"])["units"]
-        assert {unit["output"] for unit in units} == {row["output_file"] for row in rows}
+        job = ask("jobs_list")["jobs"][0]["id"]
+        outputs = [ask("jobs_output", job, f"0x{call['unit']}") for call in ask("jobs_calls", job)["calls"]]
+        assert {each["path"] for each in outputs} == {row["output_file"] for row in rows}
     price = 5000 + int(priced["median"]["wei_per_fuel"])
     assert [int(row["cost_wei"]) for row in rows] == [2 * row["fuel"] * price for row in rows]
     assert run("receipt", "verify", *sorted(kept.iterdir())).stdout.count(": valid") == 2

@@ -105,7 +105,10 @@ def test_an_outsider_reads_only_the_ledger(computer):  # noqa: F811
 
     web = line_with(laptop.start("--port", "0", command="web"), "pages: ").split()[1]
     calls += [(name, *params) for name in jobs.registry.methods for params in ((), (1,))]
-    calls += [("jobs_log", 1, rpc(web, "jobs_results", 1)["units"][0]["key"]), ("group_activity",)]
+    calls += [("jobs_call", 1, rpc(web, "jobs_calls", 1)["calls"][0]["key"]), ("group_activity",)]
+    (person,) = rpc(web, "group_find", "Marked-Person")
+    assert person == rpc(web, "jobs_show", 1)["requester"]
+    assert rpc(web, "group_find", rpc(web, "group_activity")[0]["name"]) == [miner]
     shown = everything(web, calls, urlsplit(web).path.rstrip("/"))
     assert spelled_in(shown, [*SECRETS, "marked-label"]) == [*SECRETS, "marked-label"]
     assert "marked-" not in everything(web, calls, is_outsider=False)

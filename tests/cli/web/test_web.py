@@ -19,12 +19,13 @@ from noria.account.jobs.store import explain_job
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
 from noria.execution.dev.chain import DevChain
+from noria.market.requester.call_table import CallRow, write_calls
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import AssignmentView, JobView
 from noria.market.requester.unit_listing import UnitListing
 from noria.operate.web import jobs, upstream
 from noria.operate.web import server as web_server
-from noria.operate.web.forwarding import FORWARDED
+from noria.operate.web.forwarding import FORWARDED, NO_NODE
 from noria.rpc import Backend, DevAccounts, RpcConfig, RpcServer
 from noria.rpc.http.server import CannotListen
 from noria.rpc.methods import registry_for
@@ -141,11 +142,17 @@ async def test_heads_arrive_until_the_node_stops_and_jobs_stay_readable(web, url
     await web.socket.wait_closed()
     assert web.socket.close_code == 1013
     job = create(journal)
-    journal.set_state(job, "running", 7)
+    view = JobView("running", "", "1", "1", 1, 1, 7)
+    journal.update(job, number=7, state="running", view=msgspec.json.encode(view))
     journal.release(job)
     async with opened(url) as socket:
         shown = await Ws(socket)("jobs_show", job)
         assert shown["state"] == "left"
+        assert shown["explanation"]["shown_summary"].startswith("Job 7 is no longer running")
+        for call in (("eth_subscribe", "newHeads"), ("eth_blockNumber",)):
+            with pytest.raises(RpcFailure) as failure:
+                await Ws(socket)(*call)
+            assert failure.value.code == NO_NODE
         for explanation in (shown["explanation"], await Ws(socket)("jobs_explain", job)):
             assert "on chain is unknown" in explanation["reasons"][0]["message"]
 
@@ -192,6 +199,8 @@ async def test_jobs_with_one_number_stay_apart_and_keep_their_keys_secret(web, j
     first = await web("jobs_list", None, 2)
     rest = await web("jobs_list", first["next"], 2)
     assert ([job["title"] for job in first["jobs"] + rest["jobs"]], rest["next"]) == (["c", "b", "a"], None)
+    assert [job["is_latest"] for job in first["jobs"]] == [True, False]
+    assert ((await web("jobs_find", 7))["id"], await web("jobs_find", 2)) == (3, None)
     shown = await web("jobs_show", 2)
     assert (shown["title"], shown["is_latest"], shown["fuel"]) == ("b", False, str(2**60 + 1))
     assert (shown["expected_wei"], shown["seconds_left"]) == (str(5 * 2**70), 40)
@@ -199,70 +208,71 @@ async def test_jobs_with_one_number_stay_apart_and_keep_their_keys_secret(web, j
     assert [await web("jobs_show", job) for job in (0, 4, 2**64 - 1)] == [None] * 3
 
 
-async def test_units_are_paged_with_the_failed_ones_first(web, journal):
+async def test_calls_are_paged_with_the_running_and_failed_ones_first(web, journal):
     job, other = create(journal), create(journal)
-    journal.add_receipts(other, [(unit(0, status=Status.FAILED), b"")])
-    journal.add_receipts(job, [(unit(n, status=Status(2 * (n in (5, 7)))), b"log \xff") for n in range(201)])
-    with closing(UnitListing(journal, job)) as listing:
-        listing.note_exceptions([(unit(3).receipt, b"Traceback")])
-    rows, cursor = [], None
-    for count in (1, 2, 2, 200):
-        page = await web("jobs_units", job, False, cursor, count)
-        rows, cursor = rows + page["units"], page["next"]
-    assert ([row["index"] for row in rows], cursor) == ([5, 7, 3, 0, 1, 2, 4, 6, *range(8, 201)], None)
-    assert [row["status"] for row in (await web("jobs_units", job, True))["units"]] == ["out_of_fuel"] * 2 + [
-        "raised"
-    ]
-    assert len((await web("jobs_units", job, False, None, 10**9))["units"]) == 200
-    assert await web("jobs_log", job, rows[2]["key"]) == "log \ufffd\nTraceback"
-    assert await web("jobs_log", other, rows[2]["key"]) is None
-    with pytest.raises(RpcFailure, match="not a key"):
-        await web("jobs_log", job, "0-0-" + "9" * 30)
+    states = {3: "failed", 5: "running", 7: "failed"}
+    log = "10%\r\x1b[34;20m100%\x1b[0m"
+    rows = [CallRow(n, "line", n, n, f"fit {n}", states.get(n, "done"), log=log) for n in range(201)]
+    write_calls(journal.path, job, rows)
+    found, cursor = [], None
+    for count in (1, 2, 2, 10**9):
+        page = await web("jobs_calls", job, cursor, None, count)
+        found, cursor = found + page["calls"], page["next"]
+    order = [5, 3, 7, 0, 1, 2, 4, 6, *range(8, 201)]
+    assert ([row["name"] for row in found], cursor) == ([f"line {n}" for n in order], None)
+    assert page["counts"] == {"running": 1, "failed": 2, "done": 198}
+    assert len((await web("jobs_calls", job, 0, None, 10**9))["calls"]) == 200
+    assert (await web("jobs_calls", job, 0, "7"))["calls"] == [found[2]]
+    assert await web("jobs_call", job, found[2]["key"]) == found[2] | {"log": "100%"}
+    assert await web("jobs_call", other, found[2]["key"]) is None
+    assert (await web("jobs_calls", job, 2**64 - 1))["calls"] == (await web("jobs_calls", 9))["calls"] == []
+    with pytest.raises(RpcFailure, match="names no call"):
+        await web("jobs_call", job, "9" * 30)
 
 
-async def test_results_come_once_with_their_input_and_by_kind_of_failure(web, journal):
-    clock = itertools.count()
-    writer = writer_for(journal, clock=clock.__next__)
+async def test_a_jobs_summary_has_its_most_frequent_failure_first(web, journal):
+    writer = writer_for(journal, clock=itertools.count().__next__)
     kinds = {3: "KeyError", 5: "ValueError", 6: "ValueError"}
     for n in range(8):
-        writer.keep(result_of(n, f"line {n} \udcff" + "x" * 300 * (n == 7), kinds.get(n), miners=2))
+        writer.keep(result_of(n, f"line {n} \udcff" + "x" * 300 * (n == 5), kinds.get(n), miners=2))
     writer.keep(replace(result_of(8, "short"), status=Status.OUT_OF_FUEL, is_counted=False))
     writer.write(lambda: JobView("running", "", "1", "1", 2, 2), force=True)
-    rows, cursor = [], None
-    for count in (1, 3, 200):
-        page = await web("jobs_results", writer.row, cursor, count)
-        rows, cursor = rows + page["units"], page["next"]
-    assert ([row["index"] for row in rows], cursor) == ([3, 5, 6, 0, 1, 2, 4, 7, 8], None)
-    assert (rows[0]["input"], len(rows[0]["miners"]), rows[0]["price_wei"]) == ("line 3 ?", 2, "2000")
-    assert (len(rows[-2]["input"]), rows[-1]["is_counted"]) == (201, False)
-    assert "KeyError: bad 3" in await web("jobs_log", writer.row, rows[0]["key"])
-
     summary = (await web("jobs_show", writer.row))["summary"]
     assert (sum(summary["done"]), [sum(lane["results"]) for lane in summary["lanes"]]) == (8, [9, 8])
-    most, _ = summary["failures"]
+    most, other = summary["failures"]
     assert (most["kind"], most["units"], most["message"]) == ("ValueError", 2, "bad 5")
-    assert most["place"] == "fit.py, line 7"
-    assert (await web("jobs_results", writer.row, most["after"], 1))["units"] == [rows[1]]
+    assert (most["place"], len(most["label"]), other["label"]) == ("fit.py, line 7", 201, "line 3 ?")
+
+
+async def test_a_failure_has_the_real_names_of_the_users_files(web, journal):
+    writer = writer_for(journal)
+    writer.restore = lambda text: text.replace("fit.py", "/home/ada/fit.py")
+    writer.keep(result_of(0, raised="KeyError"))
+    writer.write(lambda: JobView("running", "", "1", "1", 1, 1), force=True)
+    [failure] = (await web("jobs_show", writer.row))["summary"]["failures"]
+    assert failure["place"] == "/home/ada/fit.py, line 7"
+    assert '"/home/ada/fit.py"' in (await web("jobs_call", writer.row, "0"))["log"]
 
 
 async def test_a_confidential_job_stores_no_input(web, journal):
     writer = writer_for(journal, custody=object())
     writer.keep(replace(result_of(0, "fit('a secret')"), status=Status.FAILED))
     writer.write(lambda: JobView("running", "", "1", "1", 1, 1), force=True)
-    assert [row["input"] for row in (await web("jobs_results", writer.row))["units"]] == [""]
+    assert "secret" not in (await web("jobs_calls", writer.row))["calls"][0]["input"]
     assert not any(b"a secret" in file.read_bytes() for file in journal.path.parent.glob("jobs.sqlite*"))
 
 
 async def test_a_job_of_an_earlier_release_has_receipts_but_no_summary(web, journal):
     journal.add_receipts(job := create(journal), [(unit(0), b"")])
     assert (await web("jobs_show", job))["summary"] is None
-    assert len((await web("jobs_units", job))["units"]) == 1
+    assert len((await web("jobs_calls", job))["calls"]) == 1
 
 
 async def test_only_an_image_that_matches_its_receipt_is_sent(web, journal, tmp_path):
     job, file, made = create(journal), tmp_path / "out", unit(0, output_id=blob_id(PNG))
     journal.add_receipts(job, [(made, b"")])
-    assert await web("jobs_output", job, "2-1-0") is None
+    unit_id = f"0x{made.receipt.unit_id.hex()}"
+    assert await web("jobs_output", job, unit_id) is None
     with closing(UnitListing(journal, job)) as listing:
         listing.note_output(made.receipt.unit_id, file)
     for make, words in (
@@ -273,11 +283,11 @@ async def test_only_an_image_that_matches_its_receipt_is_sent(web, journal, tmp_
         (lambda: file.write_bytes(PNG + bytes(jobs.IMAGE_BYTES_MAX)), "8 MiB"),
     ):
         make()
-        found = await web("jobs_output", job, "2-1-0")
+        found = await web("jobs_output", job, unit_id)
         assert (found["base64"], words in found["problem"]) == (None, True), found
         file.unlink(missing_ok=True)
     file.write_bytes(PNG)
-    found = await web("jobs_output", job, "2-1-0")
+    found = await web("jobs_output", job, unit_id)
     assert (found["type"], base64.b64decode(found["base64"])) == ("image/png", PNG)
 
 

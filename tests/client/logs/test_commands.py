@@ -16,7 +16,6 @@ from noria.market.call_usage import CallUsage
 from noria.market.requester import journal_writer
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
-from noria.market.requester.unit_listing import UnitKey
 from noria.native.bootstrap.lookups import SOUGHT
 from noria.native.result import NativeResult
 from noria.operate.web import jobs
@@ -76,7 +75,7 @@ def stored_logs(journal, capsys, result):
     is_native = isinstance(result, NativeResult)
     writer.write(lambda: JobView("closed", "", "1", "1", 1, 1, job=12, is_native=is_native), force=True)
     shown = json.loads(noria_here(capsys, "job", "logs", "--json").stdout)["log"]
-    return shown, asyncio.run(jobs.log(None, writer.row, UnitKey(2, 0, 1)))
+    return shown, asyncio.run(jobs.call(None, writer.row, "0"))["log"]
 
 
 def test_the_journal_keeps_the_start_and_the_end_of_a_log(journal, capsys):

@@ -50,7 +50,7 @@ async def test_an_adopter_continues_the_receipts_and_the_row(world):
     await world.settle(first + await world.call())
     assert [(each.id, each.state) for each in world.journal.jobs()] == [(row.id, "closing")]
     with closing(UnitListing(world.journal, row.id)) as listing:
-        assert len(listing.result_page(0, 9)) == sum(listing.summary().done) == 2
+        assert listing.last_number() == sum(listing.summary().done) == 2
 
 
 @pytest.mark.long

@@ -93,6 +93,12 @@ async def test_a_jobs_money_adds_up_until_its_refund(market, reader, monkeypatch
     market.request(refund_call(job))
     ended = await jobs.one(reader, job)
     assert (ended["refund_wei"], ended["locked_wei"]) == (found["locked_wei"], "0")
+    assert [(each["kind"], each["amount_wei"]) for each in ended["payments"]] == [
+        ("refund", ended["refund_wei"]),
+        ("batch", found["paid_wei"]),
+        ("top-up", "7"),
+        ("budget", str(NOR)),
+    ]
     monkeypatch.setattr(jobs, "SEARCHED_BLOCKS", 1)
     partial = await jobs.one(reader, job)
     assert (partial["budget_wei"], partial["paid_wei"]) == (None, None)

@@ -32,6 +32,8 @@ def progress_summary(job: StoredJob) -> str:
     view = without_retries(saved)
     if _is_waiting(job, view):
         return explain(msgspec.structs.replace(view, state=WAITING)).summary
+    if display_state(job) == "left":
+        return explain(msgspec.structs.replace(view, state="no longer running")).summary
     return explain_job(replace(job, view=msgspec.json.encode(view)), None).summary
 
 

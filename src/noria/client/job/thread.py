@@ -389,6 +389,7 @@ class JobThread:
             return
         if (lifecycle := self._runner.lifecycle) is not None:
             lifecycle.writer.add_calls = self.counter.added_to
+            lifecycle.writer.restore = self._logs.restore
         self._add_early(self._runner)
         tasks.spawn(self._recover_orphans(self._journal))
         if self._local_runs is not None:

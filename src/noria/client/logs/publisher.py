@@ -111,7 +111,7 @@ class LogPublisher:
         self.prints = check_logs(logs) is not False
         self._is_requested = logs is True
         self._explains = logs is None
-        self._restore = restore
+        self.restore = restore
         self._warnings = ShownWarnings(warning_form)
         self.clean = clean
         self.reports_stdout = reports_stdout
@@ -171,7 +171,7 @@ class LogPublisher:
         with self._publishing:
             if not (lines := log.take_lines()):
                 return
-            text = self._restore("\n".join(lines))
+            text = self.restore("\n".join(lines))
             label = mask_unprintable(log.label[:LABEL_LENGTH_MAX])
             if len(log.label) > LABEL_LENGTH_MAX:
                 label += "…"

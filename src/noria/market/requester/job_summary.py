@@ -20,6 +20,8 @@ FAILURES_MAX: Final = 20
 TEXT_MAX: Final = 200
 OTHERS: Final = "other failures"
 _FRAME: Final = re.compile(r'^[ |]*File "([^"\n]*)", line (\d+)', re.MULTILINE)
+_LIBRARY: Final = re.compile(r"/(site|dist)-packages/|/lib(64)?/python\d|^<frozen ")
+"""The places of installed packages and of the standard library."""
 
 
 def ending_of(result: VerifiedResult) -> str:
@@ -40,9 +42,9 @@ class Lane(msgspec.Struct):
 
 
 class Failure(msgspec.Struct):
-    """A group of units that raised the same type of exception at one place, or ended with one status.
+    """A group of units that raised the same type of exception at one place, or ended in one way.
 
-    `message` and `label` come from the group's first unit.
+    `place` is the last line of the user's own code. `message` and `label` come from the group's first unit.
     """
 
     kind: str
@@ -141,8 +143,9 @@ class JobSummary(msgspec.Struct):
         return [self.done, *(row for lane in self.lanes.values() for row in (lane.results, lane.failed))]
 
     def _count_failure(self, result: VerifiedResult, raised: tuple[str, str, str] | None) -> int:
-        kind, message, traceback = raised or (result.status.name.lower().replace("_", " "), "", "")
+        kind, message, traceback = raised or (ending_of(result), "", "")
         frames = _FRAME.findall(traceback)
+        frames = [frame for frame in frames if not _LIBRARY.search(frame[0])] or frames
         place = ", line ".join(frames[-1])[-TEXT_MAX:] if frames else ""
         new = Failure(kind[:TEXT_MAX], place, message[:TEXT_MAX], result.label)
         known = [(each.kind, each.place) for each in self.failures]

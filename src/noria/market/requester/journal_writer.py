@@ -70,6 +70,8 @@ class JournalWriter:
         """Whether another process has asked to close the job."""
         self.add_calls: Callable[[JobView], JobView] = lambda view: view
         """Completes a snapshot with the counts of calls, which only the executor knows."""
+        self.restore: Callable[[str], str] = str
+        """Gives the user's files their real names in a text of a native call, which has placeholders."""
         self._journal = journal
         self._config = config
         self._requester = requester
@@ -151,6 +153,10 @@ class JournalWriter:
         is_framed = result.folder is not None or result.program == NATIVE_PROGRAM
         output = stdout_of(result.output) if is_framed else result.output
         if (raised := exception_of(output)) is not None:
+            # A miner could fill a long text with placeholders, so only the stored part gets real names.
+            texts = (clip(text.encode(), LOG_BYTES_MAX).decode(errors="replace") for text in raised[1:])
+            message, shown = (self.restore(text).encode(errors="replace").decode() for text in texts)
+            raised = raised[0], message, shown
             traceback = clip(raised[2].encode(), LOG_BYTES_MAX)
             self._exceptions.extend((signed.receipt, traceback) for signed in result.replicas)
         failure = self._summary.add(result, self._clock() - self._began_at, raised)

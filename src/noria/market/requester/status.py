@@ -422,7 +422,7 @@ def _summary(view: JobView) -> str:
     rule = [_RULES[view.choose]] if view.choose in _RULES else []
     marks = [*rule, *confidentiality(view.confidential), *native_lines(view)]
     verb = "has" if view.state == "failed" else "is"
-    return "; ".join([f"{name} {verb} {view.state}: {units}, {money}", *marks]) + "."
+    return "; ".join([f"{name} {verb} {view.state}: {units}, {usage_words(view)}{money}", *marks]) + "."
 
 
 def _reasons(view: JobView) -> Iterator[Reason]:

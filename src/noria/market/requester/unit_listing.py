@@ -1,4 +1,4 @@
-"""Pages of a job's receipts and results, with its summary, its exceptions and the files of its outputs."""
+"""A job's results in the journal, with its summary, its exceptions and the files of its outputs."""
 
 from __future__ import annotations
 
@@ -7,23 +7,20 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from copy import deepcopy
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from noria.market.requester.job_summary import FAILURES_MAX, JobSummary
-from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, connect, journal_failure
+from noria.market.requester.journal import JobJournal, JournalError, connect, journal_failure
 from noria.market.requester.journal_rows import first_series
-from noria.market.requester.journal_schema import FAILED
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import transaction
 from noria.work.errors import MalformedResult
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.reports import split_prints, split_report
-from noria.work.units.logs import marked
 from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
 WHOLE_JOB: Final = b""
@@ -31,35 +28,13 @@ WHOLE_JOB: Final = b""
 GROUP_RANKS: Final = 1 << 40
 """The results of the summary's failure `n` have ranks above `n` times this. All other results follow."""
 _OTHER_RANKS: Final = (FAILURES_MAX + 1) * GROUP_RANKS
-_COLUMNS: Final = (
-    "k, receipt, price, milliseconds, length(log), length(traceback),"
-    " (select path from outputs where job = receipts.job and unit = receipts.unit)"
-)
 _JOINED: Final = "left join exceptions using (job, k, position)"
 _FIRST: Final = (
     f"select label, coalesce(traceback, x'') from results {_JOINED}"
     f" where job = ?1 and rank between ?2 and ?2 + {GROUP_RANKS - 1} order by rank limit 1"
 )
-_GROUPS: Final = (
-    f"receipts indexed by failed_receipts {_JOINED} where {FAILED}",
-    f"exceptions cross join receipts using (job, k, position) where not ({FAILED})",
-    f"receipts {_JOINED} where not ({FAILED}) and traceback is null",
-)
-"""The listing's order: units with a bad status, functions that raised, and the rest."""
 _RAISED: Final = OUTPUT_MAGIC + b"X"
 _EXCEPTION_BYTES_MAX: Final = 256 << 10
-_ONE: Final = f"receipts {_JOINED} where job = ? and k = ? and position = ?"
-
-
-class UnitKey(NamedTuple):
-    """A receipt's place in the listing, which has the failed units first. `k` is its series."""
-
-    group: int
-    k: int
-    position: int
-
-
-START: Final = UnitKey(0, -1, -1)
 
 
 class NotedResult(NamedTuple):
@@ -83,26 +58,6 @@ def noted(
     rank = (_OTHER_RANKS if failure is None else failure * GROUP_RANKS) + number
     miners = b"".join(receipt.miner for receipt in receipts)
     return NotedResult(rank, k, position, result.label, miners, str(result.cost), result.is_counted)
-
-
-@dataclass(frozen=True, slots=True)
-class ListedUnit:
-    """A receipt with its price in wei, and the file of its output if one is known."""
-
-    series: int
-    receipt: Receipt
-    price: str
-    milliseconds: int
-    log_bytes: int
-    has_raised: bool
-    output: Path | None
-
-    @property
-    def key(self) -> UnitKey:
-        """Its place in the listing."""
-        return UnitKey(
-            0 if self.receipt.status else 1 if self.has_raised else 2, self.series, self.receipt.index
-        )
 
 
 def exception_of(output: bytes) -> tuple[str, str, str] | None:
@@ -137,25 +92,6 @@ class UnitListing:
         if self._database is not None:
             self._database.close()
 
-    def page(self, after: UnitKey, count: int, *, only_failed: bool = False) -> list[ListedUnit]:
-        """Return up to `count` receipts that follow a key."""
-        rest = "and job = ? and (k, position) > (?, ?) order by k, position limit ?"
-        found: list[ListedUnit] = []
-        for group in _GROUPS[after.group : -1 if only_failed else None]:
-            found += self._units(f"{group} {rest}", after.k, after.position, count - len(found))
-            after = START
-        return found
-
-    def result_page(self, after: int, count: int) -> list[tuple[NotedResult, ListedUnit]]:
-        """Return up to `count` results above a rank, each with its first receipt."""
-        rows = self._rows(
-            f"select {', '.join(NotedResult._fields)}, {_COLUMNS} from results cross join receipts"
-            f" using (job, k, position) {_JOINED} where job = ? and rank > ? order by rank limit ?",
-            *(self._job, after, count),
-        )
-        width = len(NotedResult._fields)
-        return [(NotedResult(*row[:width]), self._unit(*row[width:])) for row in rows]
-
     def summary(self) -> JobSummary | None:
         """Return the summary, or None if the job has no result or an earlier release recorded it."""
         rows = self._rows("select summary from summaries where job = ?", self._job)
@@ -170,14 +106,15 @@ class UnitListing:
             self._rows("select max(rank % ?) from results where job = ?", GROUP_RANKS, self._job)[0][0] or 0
         )
 
-    def find(self, key: UnitKey) -> ListedUnit | None:
-        """Return one receipt, if it exists."""
-        return next(iter(self._units(_ONE, key.k, key.position)), None)
-
-    def log(self, key: UnitKey) -> bytes | None:
-        """Return the stored part of a unit's log and traceback, or None if there is no such receipt."""
-        rows = self._rows(f"select log, traceback from {_ONE}", self._job, key.k, key.position)
-        return b"\n".join(filter(None, (marked(rows[0][0], LOG_BYTES_MAX), rows[0][1]))) if rows else None
+    def output(self, unit: bytes) -> tuple[Path, bytes] | None:
+        """Return the file with a unit's output and the output's id in its receipt, if both are known."""
+        query = "select path, receipt from outputs cross join receipts using (job, unit)"
+        if not (rows := self._rows(f"{query} where job = ? and unit = ? limit 1", self._job, unit)):
+            return None
+        try:
+            return Path(os.fsdecode(rows[0][0])), decode_receipt(rows[0][1]).output_id
+        except ReceiptError as error:
+            raise JournalError(f"a receipt in the journal {self._path} is damaged: {error}") from error
 
     def results(self) -> Path | None:
         """Return the file or folder with the job's results, if it is known."""
@@ -227,34 +164,6 @@ class UnitListing:
     def _save_summary(self, database: sqlite3.Connection, summary: JobSummary) -> None:
         encoded = msgspec.msgpack.encode(summary)
         database.execute("insert or replace into summaries values (?, ?)", (self._job, encoded))
-
-    def _units(self, condition: str, *values: int) -> list[ListedUnit]:
-        rows = self._rows(f"select {_COLUMNS} from {condition}", self._job, *values)
-        return [self._unit(*row) for row in rows]
-
-    def _unit(
-        self,
-        series: int,
-        receipt: bytes,
-        price: str,
-        milliseconds: int,
-        size: int,
-        trace: int | None,
-        path: bytes | None,
-    ) -> ListedUnit:
-        output = Path(os.fsdecode(path)) if path else None
-        try:
-            return ListedUnit(
-                series,
-                decode_receipt(receipt),
-                price,
-                milliseconds,
-                size + (trace or 0),
-                trace is not None,
-                output,
-            )
-        except ReceiptError as error:
-            raise JournalError(f"a receipt in the journal {self._path} is damaged: {error}") from error
 
     def _rows(self, statement: str, *values: object) -> list[Any]:
         with self._opened() as database:

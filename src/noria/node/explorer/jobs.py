@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from noria._core import Engine
-from noria.bindings.access import ChainAccessError
+from noria.bindings.access import ChainAccessError, EventLog
 from noria.bindings.market.events import Ended, Opened, Paid, ToppedUp, decode_event, job_topic
 from noria.bindings.market.job_on_chain import JobOnChain, chain_values, read_job_on_chain
 from noria.bindings.market.values import JobState
@@ -16,6 +16,8 @@ from noria.node.explorer.reader import SEARCHED_BLOCKS, ChainReader, numbers_bef
 from noria.primitives.hexes import format_data
 
 COUNTED_MAX: Final = 1_000
+PAYMENTS_MAX: Final = 50
+"""A long job has a payment for each batch, so only the latest are listed."""
 
 
 async def page(reader: ChainReader, before: int, count: int) -> dict[str, Any]:
@@ -33,9 +35,9 @@ async def one(reader: ChainReader, number: int) -> dict[str, Any] | None:
     return None if found is None else chain_values(found) | await _history(reader, found)
 
 
-async def _history(reader: ChainReader, found: JobOnChain) -> dict[str, str | None]:
-    """Add up a job's logs. A sum stays None unless all of its logs were read."""
-    answer: dict[str, str | None] = dict.fromkeys(("program", "budget_wei", "paid_wei", "refund_wei"))
+async def _history(reader: ChainReader, found: JobOnChain) -> dict[str, Any]:
+    """Add up a job's logs, and list its latest payments. A sum stays None unless all logs were read."""
+    answer: dict[str, Any] = dict.fromkeys(("program", "budget_wei", "paid_wei", "refund_wei", "payments"))
     first = found.job.opened_block
     last = min(first + SEARCHED_BLOCKS, found.block)
     kinds = [*map(JobMarket.topic, ("Opened", "ToppedUp", "Ended")), Settlement.topic("Paid")]
@@ -45,23 +47,34 @@ async def _history(reader: ChainReader, found: JobOnChain) -> dict[str, str | No
     except ChainAccessError:
         return answer
     budget = paid = 0
+    payments = []
     for log in logs:
         match event := decode_event(log):
             case Opened():
                 answer["program"] = format_data(event.program_id)
                 budget = event.budget
+                payments.append(_payment(log, "budget", event.budget))
             case ToppedUp():
                 budget += event.amount
+                payments.append(_payment(log, "top-up", event.amount))
             case Paid():
                 paid += event.amount
+                payments.append(_payment(log, "batch", event.amount) | {"k": event.k})
             case Ended():
                 answer["refund_wei"] = str(event.refund)
+                payments.append(_payment(log, "refund", event.refund))
+    answer["payments"] = payments[::-1][:PAYMENTS_MAX]
     is_whole = answer["program"] and last == found.block
     if is_whole or (answer["program"] and answer["refund_wei"]):
         answer["budget_wei"] = str(budget)
     if is_whole or paid == found.committed:
         answer["paid_wei"] = str(paid)
     return answer
+
+
+def _payment(log: EventLog, kind: str, wei: int) -> dict[str, Any]:
+    transaction = format_data(log.transaction)
+    return {"kind": kind, "amount_wei": str(wei), "block": log.block_number, "transaction": transaction}
 
 
 class OpenJobs:

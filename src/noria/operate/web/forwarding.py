@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec import Raw
 
-from noria.account.providers.node_errors import CallFailed
+from noria.account.providers.node_errors import CallFailed, NodeUnreachable
 from noria.account.providers.saved_network import SavedNetworkError, load_network
 from noria.bindings.access import ChainAccessError
 from noria.operate.version import client_version
@@ -29,9 +29,17 @@ FORWARDED: Final = (
     "noria_source", "noria_app", "noria_apps",
 )  # fmt: skip
 SUBSCRIPTIONS: Final = ("newHeads", "finality")
+NO_NODE: Final = 4900
+"""The code of the error if no node answers. EIP-1193 calls it "disconnected"."""
 _OMITTED: Final = b"null"
 
 registry: Final = Registry()
+
+
+def _rpc_error(error: ChainAccessError) -> RpcError:
+    if isinstance(error, CallFailed):
+        return RpcError(error.code, error.reason)
+    return RpcError(NO_NODE, str(error)) if isinstance(error, NodeUnreachable) else server_error(str(error))
 
 
 def _forward(name: str) -> None:
@@ -43,10 +51,8 @@ def _forward(name: str) -> None:
         try:
             async with visitor.upstream.connected() as access:
                 return await access.ask(name, *map(Raw, arguments), kind=Raw)
-        except CallFailed as error:
-            return RpcError(error.code, error.reason)
         except ChainAccessError as error:
-            return server_error(str(error))
+            return _rpc_error(error)
 
     async def ask_together(visitor: Visitor, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
         return await asyncio.gather(*(ask(visitor, *arguments) for arguments in calls))
@@ -84,8 +90,10 @@ async def subscribe(visitor: Visitor, kind: TextArg) -> str:
         raise RpcError(METHOD_NOT_FOUND, f'no "{kind[:64]}" subscription in eth namespace')
     try:
         return await visitor.subscribe(kind)
-    except CallFailed as error:
-        raise RpcError(error.code, error.reason) from error
+    except ChainAccessError as error:
+        raise _rpc_error(error) from error
+    except TimeoutError:
+        raise RpcError(NO_NODE, "the node did not answer in time") from None
 
 
 @registry.method("eth_unsubscribe", BOOLEAN)

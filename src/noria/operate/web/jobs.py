@@ -15,9 +15,8 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
-from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -33,22 +32,23 @@ from noria.client.disputes.report import dispute_values
 from noria.client.logs.following import last_lines
 from noria.jail.driver.terms import LOG, ScriptRecord
 from noria.market.messages import ScriptState
+from noria.market.requester.call_table import CallTable, call_values, read_calls
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.machine_names import machine_of
-from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
+from noria.market.requester.unit_listing import UnitListing
 from noria.native.reports import without_reports
+from noria.operate.submitted.calls import fetch_calls
 from noria.operate.submitted.link import link_to
 from noria.operate.submitted.records import folder_of, readable_record_of
 from noria.operate.submitted.watching import LogText, explain_script, log_pieces, script_values
 from noria.operate.web.upstream import Upstream, Visitor
-from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import Error, OperationError
+from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.hexes import format_data
-from noria.primitives.types import Address
-from noria.rpc.errors import ParamError, server_error
+from noria.primitives.text import log_text
+from noria.rpc.errors import server_error
 from noria.rpc.methods.explorer import page_size
-from noria.rpc.params import TEXT, BoolArg, Codec, CountArg, an_object, nullable
+from noria.rpc.params import CountArg, HashArg, TextArg, an_object, nullable
 from noria.rpc.registry import Registry
 from noria.work.units.ids import blob_id
 
@@ -61,15 +61,6 @@ _NO_ROW: Final = 2**62
 _T = TypeVar("_T")
 
 
-def _key(text: str) -> UnitKey:
-    if not re.fullmatch(r"[012]-[0-9]{1,10}-[0-9]{1,18}", text):
-        raise ParamError("not a key from jobs_units")
-    return UnitKey(*map(int, text.split("-")))
-
-
-KeyArg = Annotated[UnitKey, Codec(str, _key, TEXT)]
-
-
 @registry.method("jobs_list", an_object("Page of jobs"))
 async def list_jobs(visitor: Visitor, before: CountArg = _NO_ROW, count: CountArg = 50) -> dict[str, Any]:
     """Return up to 200 of the user's jobs, newest first."""
@@ -80,11 +71,18 @@ async def list_jobs(visitor: Visitor, before: CountArg = _NO_ROW, count: CountAr
         rows = []
         for stored in journal.jobs(limit=count + 1, before=before):
             with closing(UnitListing(journal, stored.id)) as listing:
-                rows.append(_job_row(stored, listing.summary()))
+                rows.append(_job_row(stored, listing.summary(), _is_latest(journal, stored)))
         return rows
 
     rows = await _read(read) or []
     return {"next": rows[count - 1]["id"] if len(rows) > count else None, "jobs": rows[:count]}
+
+
+@registry.method("jobs_find", nullable(an_object("Entry")))
+async def find(visitor: Visitor, number: CountArg) -> dict[str, Any] | None:
+    """Return the id and the chain of the latest job with this number."""
+    stored = await _read(lambda journal: journal.find(number))
+    return stored and {"id": stored.id, "genesis_root": format_data(stored.chain)}
 
 
 @registry.method("jobs_show", nullable(an_object("Job")))
@@ -96,9 +94,8 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
         _on_chain(visitor, stored), refresh_script(visitor.upstream, stored)
     )
     shown = with_chain(stored, found)
-    latest = await _read(lambda journal: job_store.find_job(journal, stored.number))
     summary = await _read_units(job, UnitListing.summary)
-    row = _job_row(shown, summary)
+    row = _job_row(shown, summary, bool(await _read(lambda journal: _is_latest(journal, stored))))
     for place in row.get("places", ()):
         place["shown_name"] = machine_of(place["miner"])
     return {
@@ -111,7 +108,6 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
         "disputes": await _disputes(visitor, stored),
         "results": _shown(await _read_units(job, UnitListing.results)),
         "summary": summary and _summary(summary),
-        "is_latest": latest is not None and latest.id == stored.id,
     }
 
 
@@ -125,51 +121,23 @@ async def explain(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     return {"job": stored.number, **_explanation(with_chain(stored, found), found, problem)}
 
 
-@registry.method("jobs_units", an_object("Page of units"))
-async def units(
-    visitor: Visitor,
-    job: CountArg,
-    failed: BoolArg = False,
-    after: KeyArg = START,
-    count: CountArg = ROWS_MAX,
+@registry.method("jobs_calls", an_object("Page of calls"))
+async def calls(
+    visitor: Visitor, job: CountArg, offset: CountArg = 0, selector: TextArg = "", count: CountArg = 50
 ) -> dict[str, Any]:
-    """Return up to 200 of a job's receipts, those of failed units first."""
+    """Return how many of a job's calls are in each state, and up to 200 rows, running and failed first."""
     count = page_size(count, ROWS_MAX)
-    found = await _read_units(job, lambda listing: listing.page(after, count + 1, only_failed=failed)) or []
-    rows = [_unit_row(unit) for unit in found[:count]]
-    return {"next": rows[-1]["key"] if len(found) > count else None, "units": rows}
+    offset = min(offset, _NO_ROW)
+    counts, rows = await _read_calls(job, selector=selector or None, offset=offset, count=count + 1)
+    cursor = offset + count if len(rows) > count else None
+    return {"counts": counts, "next": cursor, "calls": list(map(call_values, rows[:count]))}
 
 
-@registry.method("jobs_results", an_object("Page of results"))
-async def results(
-    visitor: Visitor, job: CountArg, after: CountArg = 0, count: CountArg = ROWS_MAX
-) -> dict[str, Any]:
-    """Return up to 200 of a job's units with their inputs, those of each kind of failure first."""
-    count = page_size(count, ROWS_MAX)
-    after = min(after, _NO_ROW)
-    found = await _read_units(job, lambda listing: listing.result_page(after, count + 1)) or []
-    checksummed = cache(checksum_address)
-    rows = [
-        _unit_row(unit)
-        | {
-            "input": result.label,
-            "miners": [checksummed(Address(each)) for each in re.findall(rb"(?s).{20}", result.miners)],
-            "price_wei": result.cost,
-            "is_counted": bool(result.is_counted),
-        }
-        for result, unit in found[:count]
-    ]
-    return {"next": found[count - 1][0].rank if len(found) > count else None, "units": rows}
-
-
-@registry.method("jobs_log", nullable(TEXT))
-async def log(visitor: Visitor, job: CountArg, key: KeyArg) -> str | None:
-    """Return the logs of a unit's calls, followed by its traceback if it raised."""
-    found = await _read_units(job, lambda listing: listing.log(key))
-    if found is None or (stored := await _stored(job)) is None:
-        return None
-    is_native = (view := job_store.view_of(stored)) is not None and view.is_native
-    return (without_reports(found) if is_native else found).decode(errors="replace")
+@registry.method("jobs_call", nullable(an_object("Call")))
+async def call(visitor: Visitor, job: CountArg, key: TextArg) -> dict[str, Any] | None:
+    """Return one row of ``jobs_calls`` with its log, which ends with the traceback if the call raised."""
+    _, rows = await _read_calls(job, selector=key, count=1, with_logs=True)
+    return call_values(rows[0]) | {"log": log_text(rows[0].log)} if rows else None
 
 
 @registry.method("jobs_lines", an_object("Lines"))
@@ -184,16 +152,16 @@ async def lines(visitor: Visitor, job: CountArg, count: CountArg = 30) -> dict[s
 
 
 @registry.method("jobs_output", nullable(an_object("Output")))
-async def output(visitor: Visitor, job: CountArg, key: KeyArg) -> dict[str, Any] | None:
+async def output(visitor: Visitor, job: CountArg, unit: HashArg) -> dict[str, Any] | None:
     """Return the path of a unit's output, and its content if it is an image."""
-    unit = await _read_units(job, lambda listing: listing.find(key))
-    if unit is None or unit.output is None:
+    if (found := await _read_units(job, lambda listing: listing.output(unit))) is None:
         return None
+    path, output_id = found
     try:
-        media_type, content = await asyncio.to_thread(read_image, unit.output, unit.receipt.output_id)
+        media_type, content = await asyncio.to_thread(read_image, path, output_id)
     except NoImage as error:
-        return {"path": _shown(unit.output), "type": None, "base64": None, "problem": str(error)}
-    return {"path": _shown(unit.output), "type": media_type, "base64": content, "problem": ""}
+        return {"path": _shown(path), "type": None, "base64": None, "problem": str(error)}
+    return {"path": _shown(path), "type": media_type, "base64": content, "problem": ""}
 
 
 async def _read(read: Callable[[JobJournal], _T]) -> _T | None:
@@ -207,7 +175,7 @@ async def _read(read: Callable[[JobJournal], _T]) -> _T | None:
 
     try:
         return await asyncio.to_thread(run)
-    except (JournalError, OperationError, OSError) as error:
+    except (JournalError, OperationError, BadArgument, OSError) as error:
         raise server_error(str(error)) from error
 
 
@@ -217,6 +185,14 @@ async def _read_units(job: int, read: Callable[[UnitListing], _T]) -> _T | None:
             return read(listing)
 
     return await _read(run)
+
+
+async def _read_calls(job: int, **options: Any) -> CallTable:
+    if (stored := await _stored(job)) is None:
+        return CallTable({}, [])
+    clean = without_reports if (view := job_store.view_of(stored)) and view.is_native else bytes
+    found = await _read(lambda journal: read_calls(journal, stored, clean=clean, **options))
+    return found or CallTable({}, [])
 
 
 async def _stored(job: int) -> StoredJob | None:
@@ -262,9 +238,14 @@ def _explanation(stored: StoredJob, found: JobOnChain | None, problem: str) -> d
     return asdict(job_store.explain_job(stored, found, problem)) | {"shown_summary": progress_summary(stored)}
 
 
-def _job_row(stored: StoredJob, summary: JobSummary | None) -> dict[str, Any]:
+def _is_latest(journal: JobJournal, stored: StoredJob) -> bool:
+    """Return whether the job's number means this row in commands and in the pages' addresses."""
+    return stored.number is not None and job_store.find_job(journal, stored.number).id == stored.id
+
+
+def _job_row(stored: StoredJob, summary: JobSummary | None, is_latest: bool) -> dict[str, Any]:
     row = job_store.job_values(stored) | {"id": stored.id, "genesis_root": format_data(stored.chain)}
-    row["shown"] = progress_values(stored)
+    row |= {"shown": progress_values(stored), "is_latest": is_latest}
     if script := known_script(stored):
         row["script"] = script
     # A job of an earlier release has results, but no count of its failures.
@@ -293,8 +274,8 @@ def _forecast(stored: StoredJob) -> dict[str, Any]:
 
 def _summary(found: JobSummary) -> dict[str, Any]:
     failures = [
-        msgspec.structs.asdict(each) | {"after": index * GROUP_RANKS}
-        for index, each in enumerate(found.failures)
+        msgspec.structs.asdict(each) | {"message": log_text(each.message)}
+        for each in found.failures
         if each.units
     ]
     return {
@@ -302,24 +283,6 @@ def _summary(found: JobSummary) -> dict[str, Any]:
         "done": found.done,
         "lanes": [{"k": k, **msgspec.structs.asdict(lane)} for k, lane in sorted(found.lanes.items())],
         "failures": sorted(failures, key=lambda each: -each["units"]),
-    }
-
-
-def _unit_row(unit: ListedUnit) -> dict[str, Any]:
-    receipt = unit.receipt
-    return {
-        "key": "-".join(map(str, unit.key)),
-        "unit": format_data(receipt.unit_id),
-        "miner": checksum_address(receipt.miner),
-        "k": receipt.k,
-        "index": receipt.index,
-        "status": "raised" if unit.has_raised else receipt.status.name.lower(),
-        "fuel": str(receipt.fuel),
-        "output_id": format_data(receipt.output_id),
-        "price_wei": unit.price,
-        "milliseconds": unit.milliseconds,
-        "log_bytes": unit.log_bytes,
-        "output": _shown(unit.output),
     }
 
 
@@ -409,12 +372,12 @@ async def refresh_script(upstream: Upstream, stored: StoredJob) -> list[str] | N
                 seen.tail = file.read()
             seen.state = record.ending
         elif time.monotonic() > seen.asked_at + FRESH_SECONDS:
-            await _ask(upstream, record, seen)
+            await _ask(upstream, stored, record, seen)
             seen.asked_at = time.monotonic()
     return LogText().of(seen.tail).splitlines()
 
 
-async def _ask(upstream: Upstream, record: ScriptRecord, seen: _Sighting) -> None:
+async def _ask(upstream: Upstream, stored: StoredJob, record: ScriptRecord, seen: _Sighting) -> None:
     problem = "its machine has not answered in time"
     try:
         async with (
@@ -428,8 +391,10 @@ async def _ask(upstream: Upstream, record: ScriptRecord, seen: _Sighting) -> Non
                 async for piece in log_pieces(link, seen.offset):
                     seen.offset += len(piece)
                     seen.tail = (seen.tail + piece)[-TAIL_BYTES:]
+                with job_store.opened_journal() as journal:
+                    await fetch_calls(link, journal, stored)
     except TimeoutError:
         pass
-    except (OperationError, ChainAccessError) as error:
+    except (OperationError, ChainAccessError, JournalError) as error:
         problem = problem and str(error)
     seen.problem = problem

@@ -31,16 +31,19 @@ export async function addAbi(address, text) {
   }
   const entries = [];
   for (const { type, name, inputs = [] } of found) {
-    const signature = new TextEncoder().encode(`${name}(${inputs.map(typeOf)})`);
+    const signature = new TextEncoder().encode(`${name}(${typesOf(inputs)})`);
     const digits = Array.from(signature, (byte) => byte.toString(16).padStart(2, "0")).join("");
     entries.push({ type, name, inputs, hash: await call("web3_sha3", `0x${digits}`) });
   }
   localStorage.setItem(keyOf(address), JSON.stringify(entries));
 }
 
-function typeOf({ type, components }) {
-  if (!TYPE.test(type)) throw new Error(`${type} is not a type`);
-  return type.replace("tuple", () => `(${components.map(typeOf)})`);
+function typesOf(fields, what = "an entry must list its inputs") {
+  if (!Array.isArray(fields)) throw new Error(what);
+  return fields.map((field) => {
+    if (typeof field?.type !== "string" || !TYPE.test(field.type)) throw new Error(`${field?.type} is not a type`);
+    return field.type.replace("tuple", () => `(${typesOf(field.components, "a tuple must list its components")})`);
+  });
 }
 
 /**

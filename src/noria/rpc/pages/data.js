@@ -3,6 +3,7 @@
 import { call } from "./rpc.js";
 
 export const NO_METHOD = -32601;
+export const NO_NODE = 4900;
 export const PRUNED = 4444;
 /** An answer lasts for one tick of the page's clock, except for these costly or slowly changing ones. */
 const TICKS = {
@@ -61,5 +62,8 @@ export const isOnThisMachine = () => ["localhost", "127.0.0.1", "[::1]"].include
 
 /** Given `noria_server`, return whether the node is the visitor's. A laptop uses the node of a colleague. */
 export const isOwnNode = (server) => (server.kind === "web" ? !server.borrowed : server.own || isOnThisMachine());
+
+/** A group counts in core hours first, because its coins cost nothing. */
+export const isGroup = async () => Boolean((await optional("noria_parameters"))?.isGroup);
 
 export const latestBlock = () => read("eth_getBlockByNumber", "latest", false);

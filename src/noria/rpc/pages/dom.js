@@ -4,6 +4,7 @@
 import { printable } from "./format.js";
 
 const SVG = "http://www.w3.org/2000/svg";
+const EVENTS = { action: "click", edit: "input" };
 const drawn = new WeakMap();
 
 class Description {
@@ -14,7 +15,7 @@ class Description {
 
 const isAbsent = (value) => value === null || value === undefined || value === false;
 
-/** Describe an element. The attribute `key` identifies it among its siblings, and `action` handles clicks. */
+/** Describe an element. `key` identifies it among its siblings, `action` handles clicks, and `edit` typing. */
 export function element(tag, attributes, ...children) {
   return new Description(tag, attributes, children);
 }
@@ -57,9 +58,9 @@ function update(node, child) {
   for (const name of Object.keys({ ...before, ...child.attributes })) {
     const value = child.attributes[name];
     if (name === "key" || value === before[name]) continue;
-    if (name === "action") {
-      node.removeEventListener("click", before.action);
-      node.addEventListener("click", value);
+    if (name in EVENTS) {
+      node.removeEventListener(EVENTS[name], before[name]);
+      node.addEventListener(EVENTS[name], value);
     } else if (isAbsent(value)) node.removeAttribute(name);
     else node.setAttribute(name, value);
   }

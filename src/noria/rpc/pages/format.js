@@ -64,5 +64,8 @@ export function bytes(size) {
 
 /** Control characters, and characters that hide or reorder text. Tabs and line feeds are harmless. */
 const DECEPTIVE = /(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\u115f\u1160\u3164\uffa0]/gu;
+/** The joiners and marks that spell emoji and Persian. After an ASCII character, they would only disguise a word. */
+const SPELLING = /^[^\0-\x7f][\u200c-\u200f\u{e0020}-\u{e007f}]/u;
 
-export const printable = (text) => String(text).replaceAll("\r\n", "\n").replace(DECEPTIVE, "\ufffd");
+const defuse = (found, at, text) => (at > 0 && SPELLING.test(text[at - 1] + found) ? found : "\ufffd");
+export const printable = (text) => String(text).replaceAll("\r\n", "\n").replace(DECEPTIVE, defuse);

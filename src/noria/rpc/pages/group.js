@@ -1,6 +1,6 @@
 // A group's machines, who runs what on them, and why calls wait.
 
-import { optional, read } from "./data.js";
+import { isGroup, read } from "./data.js";
 import { element } from "./dom.js";
 import { count, countOf, duration, short } from "./format.js";
 import { untrusted } from "./text.js";
@@ -83,7 +83,7 @@ function workTable(machines) {
 
 /** The first part of a page in a group. Any other network has none. */
 export async function groupWork() {
-  if (!(await optional("noria_parameters"))?.isGroup) return null;
+  if (!(await isGroup())) return null;
   if ((await read("noria_server")).kind !== "web") {
     const advice = "Only members see this. Run “noria web” on your own machine, and open this page there.";
     return section("Who runs what", note(advice));

@@ -1,8 +1,8 @@
 // Connects the controls, the clock and the server's notifications to the current page.
 
 import { announce } from "./announce.js";
-import { ageAnswers, forget } from "./data.js";
-import { patch } from "./dom.js";
+import { NO_NODE, ageAnswers, forget } from "./data.js";
+import { element, patch } from "./dom.js";
 import { countOf, duration, printable } from "./format.js";
 import { drawMenu, loadMenu } from "./menu.js";
 import { explain, redraw, show } from "./page.js";
@@ -19,6 +19,7 @@ const main = document.querySelector("main");
 let view = null;
 let missedUpdates = null; // A number while the page is paused.
 let isSubscribed = false;
+let nodeProblem = null; // Why `noria web` has no node at present.
 let wasSilent = false;
 let hasConnected = false;
 
@@ -37,9 +38,12 @@ async function subscribe() {
   try {
     await call("eth_subscribe", "newHeads");
     call("eth_subscribe", "finality").catch(() => {}); // Only full nodes have it.
-  } catch {
-    isSubscribed = false; // `noria web` has no node at present.
+    nodeProblem = null;
+  } catch (error) {
+    isSubscribed = false;
+    nodeProblem = error.code === NO_NODE ? error.message : null;
   }
+  drawConnection();
 }
 
 function opened() {
@@ -71,10 +75,15 @@ function tick() {
 }
 
 function drawConnection() {
-  const isSilent = silenceMs() > (isConnected() ? PATIENCE_MS : 0);
-  const warning = `No answer for ${duration(silenceMs() / 1000)}, trying again. This page may be out of date.`;
-  patch(byId("connection"), isSilent && warning);
+  const isSilent = nodeProblem !== null || silenceMs() > (isConnected() ? PATIENCE_MS : 0);
+  const lacksNode = nodeProblem !== null && isConnected();
+  const warning = lacksNode
+    ? "No node answers, trying again. A job that is shown as running may be stalled."
+    : `No answer for ${duration(silenceMs() / 1000)}, trying again. This page may be out of date.`;
+  const cause = lacksNode && element("details", {}, element("summary", {}, "Details"), untrusted(nodeProblem));
+  patch(byId("connection"), isSilent && [warning, cause]);
   if (isSilent !== wasSilent) announce(isSilent ? warning : "The server answers again.");
+  if (wasSilent && !isSilent) patch(byId("not-found"), []); // That search may succeed now.
   wasSilent = isSilent;
 }
 

@@ -1,7 +1,7 @@
 // Draws a view. A view is {title, parts, close?}, and each part is an async function that returns content.
 // Parts load and fail independently. `view.subject`, if present, is loaded first and passed to each part.
 
-import { NO_METHOD, NotFound, PRUNED, read } from "./data.js";
+import { NO_METHOD, NO_NODE, NotFound, PRUNED, read } from "./data.js";
 import { element, patch } from "./dom.js";
 import { duration } from "./format.js";
 import { Disconnected, RpcError } from "./rpc.js";
@@ -42,6 +42,7 @@ async function draw(slot) {
       patch(slot.node, await slot.part(subject));
     } catch (error) {
       if (error instanceof Disconnected) continue; // The bar says so, and the old content is still useful.
+      if (error.code === NO_NODE) reportsErrors = slot.isFirst; // Every part would say the same.
       patch(slot.node, reportsErrors && notice("warn", untrusted(await explain(error))));
     }
     slot.node.removeAttribute("aria-busy");
@@ -52,6 +53,7 @@ async function draw(slot) {
 export async function explain(error) {
   if (error instanceof NotFound || error instanceof Disconnected) return error.message;
   if (!(error instanceof RpcError)) return `This part cannot show the server's unexpected answer: ${error.message}`;
+  if (error.code === NO_NODE) return "This needs a node, and none answers.";
   if (error.code === NO_METHOD) return `This server does not offer this data: ${error.message}`;
   if (error.code !== PRUNED) return `The server says: ${error.message}`;
   const kept = (await read("noria_overview").catch(() => null))?.historySeconds;

@@ -15,11 +15,6 @@ export class Pager {
     return this.#cursors.at(-1) ?? null;
   }
 
-  /** Go to any position. "Previous page" returns from it. */
-  jump(cursor) {
-    this.#cursors = cursor ? [cursor] : [];
-  }
-
   buttons(next) {
     const go = (cursors) => (event) => {
       this.#cursors = cursors;
@@ -40,7 +35,7 @@ export class Pager {
 }
 
 /** Continue at the top of the table, because the pressed button may disappear. */
-export function focusTable({ currentTarget }) {
+function focusTable({ currentTarget }) {
   const section = currentTarget.closest("section");
   section.querySelector(".scroll")?.focus({ preventScroll: true });
   section.scrollIntoView();

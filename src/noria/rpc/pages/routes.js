@@ -23,7 +23,7 @@ const ROUTES = [
   [/^enclaves$/, "enclaves", "enclaves"],
   [/^miner$/, "miner", "miner"],
   [/^mine$/, "mine", "myJobs"],
-  [/^mine\/(\d{1,15})$/, "mine", "myJob"],
+  [/^mine\/(entry\/)?(\d{1,15})$/, "mine", "myJob"],
 ];
 
 const apology = (title, ...sentence) => ({ title, parts: [() => notice("warn", sentence)] });

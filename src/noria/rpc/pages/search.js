@@ -1,4 +1,4 @@
-// Finds blocks, transactions, addresses, jobs, applications, sources, and Portal's requests and letters.
+// Finds blocks, transactions, addresses, jobs, a group's names, applications, sources, requests and letters.
 
 import { NotFound, latestBlock, optional, read, required } from "./data.js";
 import { count, hex } from "./format.js";
@@ -17,10 +17,17 @@ export async function findBlock(name) {
   return required(message, "eth_getBlockByHash", envelope?.hash ?? name, false);
 }
 
+/** Return whether the journal has this job of the displayed chain. Without a node, any chain will do. */
+async function isMine(number) {
+  const job = await optional("jobs_find", number);
+  const chain = job && (await read("noria_parameters").catch(() => null));
+  return job && (!chain || chain.genesisRoot === job.genesis_root);
+}
+
 /** Return the path of the page that answers a query, or throw `NotFound`. */
 export async function search(query) {
   const text = query.trim().toLowerCase().replaceAll(",", "");
-  const digits = text.replace(/^0x/, "");
+  const digits = text.replace(/^((tx|transaction|block|address|account)\s+)?(0x)?/, "");
   if (/^[\da-f]{40}$/.test(digits)) return `address/0x${digits}`;
   if (/^[\da-f]{64}$/.test(digits)) {
     if (await read("eth_getTransactionByHash", `0x${digits}`)) return `tx/0x${digits}`;
@@ -39,8 +46,15 @@ export async function search(query) {
   if (!number) {
     const [, name] = /^(?:app\s+)?([a-z\d-]{3,40})$/.exec(text) ?? [];
     if (name && (await optional("noria_app", name))) return `app/${name}`;
-    throw new NotFound("Enter a block's number, a whole hash or address, an application's name, or “job 12”.");
+    const named = (await optional("group_find", query.trim())) ?? [];
+    if (named.length === 1) return `address/${named[0]}`;
+    if (named.length) throw new NotFound(`Several accounts have this name. Enter one of them: ${named.join(", ")}`);
+    throw new NotFound(
+      "Enter a block's number, a whole hash or address, an application's name, or “job 12”. " +
+        "In a group, the pages of “noria web” also find machines and members by name.",
+    );
   }
+  if (kind === "job" && (await isMine(Number(number)))) return `mine/${number}`;
   await (kind === "job" ? findJob : findBlock)(number);
   return `${kind}/${number}`;
 }

@@ -13,10 +13,12 @@ export function dataOf(data) {
   return printable(text).includes("\ufffd") ? element("code", {}, untrusted(data)) : ["“", untrusted(text), "”"];
 }
 
-/** Show the start of a text, isolated from its surroundings, and the rest on demand. */
+/** Show a text's first words, isolated from their surroundings, and the rest on demand. */
 export function untrusted(text) {
   const rest = [...printable(text ?? "")];
-  const start = element("bdi", {}, rest.splice(0, SHOWN_CHARACTERS).join(""));
+  const gap = rest.findLastIndex((each, index) => index > 0 && index <= SHOWN_CHARACTERS && /\s/.test(each));
+  const end = rest.length > SHOWN_CHARACTERS && gap > 0 ? gap : SHOWN_CHARACTERS;
+  const start = element("bdi", {}, rest.splice(0, end).join(""));
   if (!rest.length) return start;
   const summary = element("summary", {}, countOf(rest.length, "more character"));
   return [start, element("details", {}, summary, element("bdi", {}, rest.join("")))];

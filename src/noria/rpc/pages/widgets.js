@@ -3,7 +3,7 @@
 import { announce } from "./announce.js";
 import { read } from "./data.js";
 import { element } from "./dom.js";
-import { count, duration, localTime, magnitude, nor, printable, short } from "./format.js";
+import { count, duration, localTime, magnitude, nor, printable, rounded, short } from "./format.js";
 
 /** The same assumption as in `noria price`: a core burns 10¹⁰ fuel per second. */
 const FUEL_PER_CORE_HOUR = 3_600n * 10n ** 10n;
@@ -29,6 +29,8 @@ export const joined = (items) => items.map((item, index) => [index > 0 && ", ", 
 const exact = (title, text) => element("span", { title }, text);
 export const amount = (wei) => exact(`${count(wei)} wei`, nor(wei));
 export const fuel = (value) => exact(count(value), magnitude(value));
+export const coreHours = (value) =>
+  exact(`${count(value)} fuel`, rounded(Number(value) / Number(FUEL_PER_CORE_HOUR), 3));
 export const hourlyPrice = (wei) => exact(`${count(wei)} wei per fuel`, nor(BigInt(wei) * FUEL_PER_CORE_HOUR));
 
 export function time(seconds, text) {
@@ -100,7 +102,7 @@ export function table(caption, items, { key = (_, index) => index, empty = "None
   const shown = columns.filter(Boolean);
   const headings = shown.map(([heading, , kind]) => element("th", { scope: "col", class: kind }, heading));
   function rows(item, index) {
-    const cells = shown.map(([, draw, kind]) => element("td", { class: kind }, draw(item)));
+    const cells = shown.map(([name, draw, kind]) => element("td", { class: kind, "data-name": name }, draw(item)));
     const more = below?.(item);
     return [
       element("tr", { key: key(item, index) }, cells),
@@ -112,7 +114,7 @@ export function table(caption, items, { key = (_, index) => index, empty = "None
         ),
     ];
   }
-  // A narrow screen scrolls the table, which a keyboard can do only if it takes the focus.
+  // A table that is too wide scrolls, which a keyboard can do only if it takes the focus.
   return element(
     "div",
     { class: "scroll", key: caption, tabindex: 0, role: "group", "aria-label": caption },

@@ -87,9 +87,9 @@ async def page_data(node: str | None = None) -> list[object]:
         ask = Ws(link)
         answers = [await ask("jobs_list")]
         for job in range(1, len(answers[0]["jobs"]) + 1):
-            answers += [await ask(f"jobs_{name}", job) for name in ("show", "explain", "results", "lines")]
-            units = (await ask("jobs_units", job, False))["units"]
-            answers += [units, *[await ask("jobs_log", job, unit["key"]) for unit in units]]
+            answers += [await ask(f"jobs_{name}", job) for name in ("show", "explain", "lines")]
+            calls = (await ask("jobs_calls", job))["calls"]
+            answers += [calls, *[await ask("jobs_call", job, call["key"]) for call in calls]]
         return answers
 
 

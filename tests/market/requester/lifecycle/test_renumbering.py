@@ -4,8 +4,8 @@ import asyncio
 from contextlib import closing
 from dataclasses import replace
 
+from noria.market.requester.call_table import unit_rows
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.unit_listing import START, UnitListing
 from tests.market.requester.fakes import FakeMiner
 from tests.market.requester.jobs import running_job
 
@@ -26,11 +26,8 @@ async def test_the_journal_keeps_the_receipts_of_each_branch(tmp_path):
         assert [(each.job, each.index) for each in receipts] == [(7, 0), (8, 0), (7, 1)]
         stored = {(each.k, each.index, each.receipt) for each in journal.receipts(job.runner.row)}
         assert stored == {(each.k, each.index, each.encode()) for each in receipts}
-        with closing(UnitListing(journal, job.runner.row)) as listing:
-            assert [unit.receipt for _, unit in listing.result_page(0, 10)] == receipts
-            units = listing.page(START, 10)
-            assert [listing.find(unit.key) for unit in units] == units
-            assert listing.page(units[-1].key, 10) == []
+        rows = unit_rows(journal, journal.jobs()[0], bytes)
+        assert sorted(row.unit for row in rows) == sorted(each.unit_id for each in receipts)
 
 
 async def test_a_miner_that_is_caught_in_a_superseded_assignment_gets_no_further_work():

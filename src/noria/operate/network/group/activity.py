@@ -89,6 +89,15 @@ async def read_names(access: ChainAccess, key: PrivateKey, folder: Path) -> dict
     return found
 
 
+async def find_named(access: ChainAccess, folder: Path | None, name: str) -> list[str]:
+    """Return the addresses of the machines with this name, or else those of the people with it."""
+    answers = await ask_machines(access, await _member_key(access, folder), NAMES_SECONDS)
+    names = GroupNames(access.genesis_root, answers)
+    machines = [miner for miner in answers if names.machine(miner).casefold() == name.casefold()]
+    people = [account for account, each in names.people.items() if each.casefold() == name.casefold()]
+    return [checksum_address(Address(each)) for each in machines or people if name]
+
+
 async def read_namesakes(access: ChainAccess, key: PrivateKey, name: str) -> list[Address]:
     """Return the members that are known by a machine's name, apart from the miner with this `key`."""
     answers = await ask_machines(access, key, NAMES_SECONDS)

@@ -1,6 +1,6 @@
 // Everybody's jobs, as far as the chain knows them.
 
-import { read } from "../data.js";
+import { isGroup, read } from "../data.js";
 import { count, duration, sum } from "../format.js";
 import { steadyJobs } from "../paging.js";
 import { findJob } from "../search.js";
@@ -9,6 +9,7 @@ import {
   amount,
   badge,
   blockLink,
+  coreHours,
   facts,
   figures,
   hourlyPrice,
@@ -20,16 +21,21 @@ import {
   table,
 } from "../widgets.js";
 import { programNames } from "../work.js";
+import { transactionLink } from "./transaction.js";
 
 export function jobs() {
   return { title: "Jobs", subject: steadyJobs("noria_jobs", (each) => each.job), parts: [list] };
 }
 
 export function job(number) {
-  return { title: `Job ${number}`, subject: () => findJob(number), parts: [money, assignments, terms] };
+  return { title: `Job ${number}`, subject: () => findJob(number), parts: [money, assignments, payments, terms] };
 }
 
-function list(page) {
+/** The chain records what an assignment has cost, and its price for each unit of fuel. */
+const fuelOf = (found, places = found.places) =>
+  sum(places, (place) => BigInt(place.committed_wei) / (BigInt(place.price_wei) + BigInt(found.royalty_wei) || 1n));
+
+async function list(page) {
   return section(
     "Jobs on the chain",
     page.offer,
@@ -43,6 +49,7 @@ function list(page) {
         ["Opened in block", (each) => blockLink(each.opened_block), "number"],
         ["Miners", (each) => count(each.places.length), "number"],
         ["Results", (each) => count(sum(each.places, (place) => place.receipts)), "number"],
+        (await isGroup()) && ["Core hours", (each) => coreHours(fuelOf(each)), "number"],
         ["Committed", (each) => amount(each.committed_wei), "number"],
         ["Locked", (each) => amount(each.locked_wei), "number"],
       ],
@@ -77,6 +84,7 @@ async function money(found) {
   return [
     notice("", isRefundDue ? "This job takes no more results, and waits for its refund." : STATES[found.state]),
     figures(
+      (await isGroup()) && ["Core hours", coreHours(fuelOf(found)), "in results on the chain"],
       ["Budget", known(found.budget_wei)],
       ["Committed", amount(found.committed_wei), "for results on the chain"],
       ["Paid", known(found.paid_wei)],
@@ -87,14 +95,27 @@ async function money(found) {
   ];
 }
 
-function assignments(found) {
+async function assignments(found) {
   return listing("Miners", found.places, {
     columns: [
       ["Miner", (place) => addressLink(place.miner)],
+      (await isGroup()) && ["Core hours", (place) => coreHours(fuelOf(found, [place])), "number"],
       ["Price per core-hour", (place) => hourlyPrice(place.price_wei), "number"],
       ["Results", (place) => count(place.receipts), "number"],
       ["Committed", (place) => amount(place.committed_wei), "number"],
       ["Cap", (place) => amount(place.cap_wei), "number"],
+    ],
+  });
+}
+
+export function payments({ payments: rows, places }) {
+  return listing("Latest payments", rows ?? [], {
+    empty: "The node no longer has this job's payments.",
+    columns: [
+      ["Payment", ({ kind, k }) => (kind === "batch" ? ["results of ", addressLink(places[k].miner)] : kind)],
+      ["Amount", (each) => amount(each.amount_wei), "number"],
+      ["Transaction", (each) => transactionLink(each.transaction)],
+      ["Block", (each) => blockLink(each.block), "number"],
     ],
   });
 }

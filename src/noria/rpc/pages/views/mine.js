@@ -2,7 +2,7 @@
 
 import { NotFound, read, required } from "../data.js";
 import { element } from "../dom.js";
-import { count, countOf, duration } from "../format.js";
+import { count, countOf, duration, rounded } from "../format.js";
 import { steadyJobs } from "../paging.js";
 import { untrusted } from "../text.js";
 import { timeline } from "../timeline.js";
@@ -12,6 +12,7 @@ import {
   amount,
   badge,
   copyable,
+  coreHours,
   facts,
   figures,
   hourlyPrice,
@@ -23,8 +24,8 @@ import {
   table,
   time,
 } from "../widgets.js";
-import { refund } from "./jobs.js";
-import { units } from "./units.js";
+import { calls, failures } from "./calls.js";
+import { payments, refund } from "./jobs.js";
 
 const TONES = {
   running: "good",
@@ -44,6 +45,8 @@ const tier = (job) => (job.native ? badge("native: not verified", "warn") : PROT
 const state = (found) => badge(found.state === "deleted" ? "network deleted" : found.state, TONES[found.state]);
 const shown = (job) => ({ ...job, ...job.shown });
 const unitsDone = ({ done, units }) => `${count(done)} of ${count(units)}`;
+const pathOf = (job) => (job.is_latest ? `mine/${job.job}` : `mine/entry/${job.id}`);
+const hasHours = (job) => job.core_hours !== null && !job.script; // Only a group's jobs have them.
 const created = (job) => Date.parse(job.created) / 1000;
 const isOver = (job) => ["closed", "failed", "deleted", "lingering", "adopted"].includes(job.state);
 const failedCount = (job) =>
@@ -51,6 +54,8 @@ const failedCount = (job) =>
 
 // A script's job has one unit, the script itself, of which the journal has no news.
 const ofUnits = (part) => async (job) => !job.script && part(job);
+
+const paid = async (job) => job.chain && payments(await read("noria_job", job.job));
 
 const fromJournal = (load) => async () => {
   if ((await read("noria_server")).kind === "web") return load();
@@ -61,13 +66,16 @@ export function myJobs() {
   return { title: "My jobs", subject: fromJournal(steadyJobs("jobs_list", (job) => job.id)), parts: [list()] };
 }
 
-export function myJob(id) {
-  const subject = fromJournal(() => required("Your journal has no such job.", "jobs_show", Number(id)));
-  const { failures, part, close } = units();
+/** A number means the latest job that has it, as in the commands. Others go by their entry in the journal. */
+export function myJob(isEntry, number) {
+  const find = (method, key) => required("Your journal has no such job.", method, Number(key));
+  let id = isEntry && number;
+  const subject = fromJournal(async () => find("jobs_show", (id ??= (await find("jobs_find", number)).id)));
+  const { part, close } = calls();
   return {
-    title: "My job",
+    title: isEntry ? "My job" : `My job ${number}`,
     subject,
-    parts: [reasons, progress, latestLines, failures, timeline, checks, ofUnits(miners), details, ofUnits(part)],
+    parts: [reasons, progress, failures, part, latestLines, timeline, checks, ofUnits(miners), paid, details],
     close,
   };
 }
@@ -91,7 +99,7 @@ function jobTable(page, isElsewhere) {
       key: (job) => job.id,
       empty: ["You have no jobs yet. Start one: ", copyable("noria job run SCRIPT --map FILE")],
       columns: [
-        ["Job", (job) => link(`mine/${job.id}`, job.job === null ? "not opened" : `job ${job.job}`)],
+        ["Job", (job) => link(pathOf(job), job.job === null ? "not opened" : `job ${job.job}`)],
         ["Title", (job) => untrusted(job.title), "prose"],
         [
           "State",
@@ -99,6 +107,7 @@ function jobTable(page, isElsewhere) {
         ],
         ["Units done", (job) => (job.script ? "a script" : unitsDone(shown(job))), "number"],
         ["Failed", failedCount, "number"],
+        page.jobs.some(hasHours) && ["Core hours", (job) => hasHours(job) && rounded(job.core_hours, 3), "number"],
         ["Spent", (job) => amount(job.spent_wei), "number"],
         ["Budget", (job) => amount(job.budget_wei), "number"],
         ["Started", (job) => age(created(job)), "number"],
@@ -108,13 +117,10 @@ function jobTable(page, isElsewhere) {
   );
 }
 
-async function reasons(job) {
+function reasons(job) {
   const found = job.explanation; // A separate call would see a later state than the figures below.
   const messages = found.reasons.map((reason) => untrusted(reason.message));
   if (job.done_but_failed) messages.push(`${countOf(job.done_but_failed, "unit")} ended with an error.`);
-  if (!job.summary && (await read("jobs_units", job.id, true, null, 1)).units.length) {
-    messages.push("Some units ended with an error. They come first in the list below.");
-  }
   if (job.failed) messages.push(`${countOf(job.failed, "unit")} got no result.`);
   if (job.state === "running" && BigInt(job.expected_wei ?? 0) > BigInt(job.budget_wei)) {
     messages.push("The expected cost exceeds the budget, so the job may stop early.");
@@ -143,6 +149,7 @@ async function progress(job) {
   const bar = element("progress", { max: total || 1, value: done, "aria-label": "Units done" });
   return figures(
     ["Units done", unitsDone(shown(job)), [bar, remarks.join(", ")]],
+    hasHours(job) && ["Core hours", rounded(job.core_hours, 3), "of the units that are done"],
     ["Spent", amount(job.spent_wei), ["of a budget of ", amount(job.budget_wei)]],
     !isOver(job) &&
       job.state !== "closing" && [
@@ -185,6 +192,7 @@ function miners(job) {
     columns: [
       ["Miner", machine],
       ["State", (place) => [state(place), " ", untrusted(place.reason || place.note)], "prose"],
+      hasHours(job) && ["Core hours", (place) => coreHours(place.fuel), "number"],
       ["Price per core-hour", (place) => hourlyPrice(place.price_wei), "number"],
       ["Units", (place) => count(place.units), "number"],
       ["Charged", (place) => amount(place.earned_wei), "number"],
@@ -194,8 +202,7 @@ function miners(job) {
 }
 
 function details(job) {
-  // Numbers repeat across chains, and the commands take the latest job with a number.
-  const hasCommands = job.job !== null && job.is_latest;
+  const hasCommands = job.is_latest;
   return section(
     "Details",
     facts(

@@ -2,13 +2,14 @@
 
 import { announce } from "../announce.js";
 import { barChart } from "../chart.js";
-import { NotFound, isOnThisMachine, optional, read } from "../data.js";
+import { NotFound, isGroup, isOnThisMachine, optional, read } from "../data.js";
 import { bytes, count, countOf, nor, sum } from "../format.js";
 import { untrusted } from "../text.js";
 import {
   amount,
   badge,
   copyable,
+  coreHours,
   facts,
   figures,
   fuel,
@@ -34,7 +35,7 @@ async function ownMiner() {
     throw new NotFound("These pages come from somebody else's node, so they cannot show a miner of yours.");
   }
   if (!status.miner) throw new NotFound("The node does not mine. “noria mine” starts a miner.");
-  if (!host && (!isOnThisMachine() || (await read("noria_parameters")).isGroup)) {
+  if (!host && (!isOnThisMachine() || (await isGroup()))) {
     throw new NotFound("The node shows this page only to its own user, unless “rpc_own = true” is set.");
   }
   return { status, host };
@@ -78,6 +79,7 @@ function headline() {
     const work = market
       ? [
           `${countOf(market.running, "unit")} running, ${count(market.queued)} waiting. `,
+          earned && (await isGroup()) && [coreHours(earned.days.at(-1).fuel), " core hours and "],
           earned && [amount(income(earned.days.at(-1))), " today."],
         ]
       : isActive(status) && "It proposes and votes, but takes no jobs.";
@@ -118,6 +120,7 @@ async function earnings({ status, host }) {
     key: (day) => day.day,
     columns: [
       ["Day", (day) => day.day],
+      (await isGroup()) && ["Core hours", (day) => coreHours(day.fuel), "number"],
       ["Income", (day) => amount(income(day)), "number"],
       money("Jobs", "earnedWei"),
       money("Never paid", "lostWei"),
@@ -137,6 +140,7 @@ async function earnings({ status, host }) {
   }));
   return [
     figures(
+      (await isGroup()) && ["Core hours today", coreHours(today.fuel)],
       ["Today", amount(income(today)), `${countOf(today.units, "unit")}, ${countOf(today.blocks, "block")}`],
       ["Still to be paid", amount(found.unpaidWei), "until payments are final"],
       [`Last ${days.length} days`, amount(sum(days, income))],
