@@ -169,6 +169,25 @@ def read_record(path: str) -> bytes:
         os.close(descriptor)
 
 
+def spawn(command: list[str], env: dict[str, str], stdout: int, log: int) -> int:
+    """Start a program on the worker's ``PATH`` without the cost of a fork, and return its id, or else 0.
+
+    The worker stands still until the program is loaded, so one that may lie in the project view is forked.
+    """
+    if command and "/" not in command[0] and "PATH" not in env:
+        with suppress(OSError, ValueError):
+            return os.posix_spawnp(
+                command[0],
+                command,
+                {**os.environ, **env},
+                file_actions=[(os.POSIX_SPAWN_DUP2, stdout, 1), (os.POSIX_SPAWN_DUP2, log, 2)],
+                setpgroup=0,
+                setsigmask=(),
+                setsigdef=(signal.SIGPIPE, signal.SIGXFSZ),
+            )
+    return 0
+
+
 class ProcessLedger:
     """Collects the kernel's records of a call's processes, which miss no spike and no short process.
 
@@ -379,7 +398,10 @@ class Worker:
         # As a writer too, the worker never reads the pipe's end.
         self.reports = os.open(REPORTS, os.O_RDWR | os.O_NONBLOCK)
         self.pipes.callback(os.close, self.reports)
-        self.child = os.fork()
+        libraries = os.environ.get("LD_LIBRARY_PATH")
+        if libraries and "LD_LIBRARY_PATH" in env:  # The interpreter does not start without them.
+            env["LD_LIBRARY_PATH"] = ":".join(filter(None, (env["LD_LIBRARY_PATH"], libraries)))
+        self.child = spawn(command, env, stdout, log) or os.fork()
         if self.child:
             channel.close()
             os.close(stdout)
@@ -397,10 +419,7 @@ class Worker:
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
-            libraries = os.environ.get("LD_LIBRARY_PATH")
             os.environ.update(env)
-            if libraries and "LD_LIBRARY_PATH" in env:  # The interpreter does not start without them.
-                os.environ["LD_LIBRARY_PATH"] = ":".join(filter(None, (env["LD_LIBRARY_PATH"], libraries)))
             if command:
                 signal.signal(signal.SIGPIPE, signal.SIG_DFL)
                 signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
@@ -626,6 +645,7 @@ def confine_fallocate() -> list[int]:
 def serve_node(descriptor: str, tasks: str, *packages: str) -> None:
     """Be the worker on the node's socket."""
     node = socket.socket(fileno=int(descriptor))
+    node.set_inheritable(False)
     worker = Worker(node, list(packages))
     listeners = confine_fallocate()
     greet(node, int(tasks))
