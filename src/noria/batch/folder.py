@@ -20,7 +20,6 @@ from noria.client.files.diagnostics.working_names import WorkingNameSearch
 from noria.client.files.errors import AppendRefused, FileChanged, FileNotWritten
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.inputs.absolute_names import CurrentFolder
-from noria.client.files.inputs.details import with_backups
 from noria.client.files.inputs.snapshot import RESERVED
 from noria.client.files.kept import KeptFiles
 from noria.client.files.output import OutputFolder, saved_names
@@ -50,7 +49,7 @@ from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.types import Hash32
 from noria.primitives.voice import Once
-from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
+from noria.work.files.manifest import Entry, Folder, FolderId, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.guest.container import split
 from noria.work.units.ids import ProgramId
@@ -78,10 +77,8 @@ class UnitFolder:
         The options ``--files``, ``--output-dir``, ``--output`` and ``--receipts``.
     script
         The Python script, or None for a program.
-    writes, mirror
-        The options ``--writes`` and ``--mirror``.
-    native_bytes
-        For a native command, the size limit of its files.
+    writes
+        The option ``--writes``.
     is_confidential
         Whether the files must fit in a sealed part.
     reporter
@@ -93,10 +90,6 @@ class UnitFolder:
         The folder of every unit, or None.
     inputs
         That folder without those of ``--writes``, which change from run to run. A resumed run compares this.
-    details
-        The times and execute bits of a native command's files.
-    models_digest
-        What a resumed run compares of the ``hf://`` models; empty without any.
     places, writer, line
         The places of ``--writes``, what delivers their files, and what repeats a call after a clash, or None.
     outside
@@ -119,8 +112,6 @@ class UnitFolder:
         script: Path | None = None,
         *,
         writes: Sequence[str] = (),
-        mirror: bool = False,
-        native_bytes: int = 0,
         is_confidential: bool = False,
         reporter: BatchReporter = QUIET,
         allowed: Allowed = NOTHING_ALLOWED,
@@ -129,10 +120,7 @@ class UnitFolder:
         self._reporter = reporter
         self.source: FolderSource | None = None
         self.inputs: FolderSource | None = None
-        self.details = b""
-        self.models_digest = b""
         self._current: CurrentFolder | None = None
-        self._is_native = bool(native_bytes)
         self._review: Review | None = None
         self.observer: ScriptObserver | None = None
         self.places: WrittenPlaces | None = None
@@ -148,18 +136,15 @@ class UnitFolder:
         self._kept = KeptFiles(allowed)
         self._output_dir: OutputFolder | None = None
         self._output = ""
-        if not names and not writes and (output_dir is None or not (script or native_bytes)):
+        if not names and not writes and (output_dir is None or script is None):
             return
-        _refuse_changing(names, {"--output-dir": output_dir, "--output": output, "--receipts": receipts})
-        with _in_flags():
+        refuse_changing(names, {"--output-dir": output_dir, "--output": output, "--receipts": receipts})
+        with as_bad_argument():
             files = ExecutorFiles(
                 names,
                 output_dir,
                 writes or None,
                 is_confidential=is_confidential,
-                bytes_max=native_bytes or FOLDER_BYTES_MAX,
-                keeps_tmp=self._is_native,
-                mirror=mirror,
                 allowed=allowed,
             )
             self.outside = files.outside
@@ -167,15 +152,7 @@ class UnitFolder:
                 files.outside.refuse_for_programs()
             if files.output is not None:
                 self._write_to(files.output, output, receipts, script)
-            with reporter.progress("reading files") as progress:
-                files.on_reading = lambda done, total: progress.update(
-                    done, f"{done / 1e6:,.0f} MB", "", total
-                )
-                unit = files.call(None)[2]
-                self.source = unit.inputs
-                self.details = unit.details
-                if models := files.models():
-                    self.models_digest = models.digest
+            self.source = hash_files(files, reporter).inputs
             if script is not None:
                 self._place(script, files.outside.working_folder)
             self.inputs = self.source
@@ -183,11 +160,10 @@ class UnitFolder:
             self.writer = files.writer
             self.line = files.line
             if self.line is not None:
-                self.line.is_placed_later = not self._is_native
+                self.line.is_placed_later = True
             self._current = files.current
             self._lookups = files.lookups
             if files.places is not None:
-                files.places.is_of_command = True
                 _refuse_mixing(files.places, script, output, receipts)
                 self.give_folders(files.places.folders())
         if output_dir is not None:
@@ -207,9 +183,7 @@ class UnitFolder:
             return
         self._edits = LineEdits(path, self.inputs.folder)
         if self._edits.removed:
-            present = self.inputs.folder
             self.inputs = self._edits.with_removed(self.inputs, self.line.writer.backups)
-            self.details = self.details and with_backups(self.details, self.inputs, present)
 
     def begin_line(self, key: str) -> None:
         """Say that the next unit is that of the line which has this key in every run."""
@@ -346,8 +320,6 @@ class UnitFolder:
     def give_folders(self, folders: frozenset[str]) -> None:
         """Give the units their inputs, and these folders of ``--writes``."""
         inputs = self.inputs or SCRATCH
-        if self._is_native and self.places is not None:
-            folders |= self.places.writable_marks(inputs)
         self.source = replace(
             with_folders(inputs, folders), kept=self.writer.backups.kept if self.writer else None
         )
@@ -389,6 +361,18 @@ class UnitFolder:
         source = self.source or SCRATCH
         if name and not any(entry.path.startswith(name) for entry in source.folder.entries):
             self.source = FolderSource(Folder([*source.folder.entries, Entry(name, 0, ())]), source.places)
+
+
+def hash_files(files: ExecutorFiles, reporter: BatchReporter) -> UnitFiles:
+    """List and hash the files of ``--files``, and return what a line would get now."""
+    with reporter.progress("reading files") as progress:
+        files.on_reading = lambda done, total: progress.update(done, f"{done / 1e6:,.0f} MB", "", total)
+        files.models()
+        unit = files.call(None)[2]
+    files.on_reading = lambda _done, _total: None
+    if files.places is not None:
+        files.places.is_of_command = True
+    return unit
 
 
 @contextmanager
@@ -438,7 +422,8 @@ def _refuse_mixing(places: WrittenPlaces, *own: Path | None) -> None:
 
 
 @contextmanager
-def _in_flags() -> Iterator[None]:
+def as_bad_argument() -> Iterator[None]:
+    """Report an executor's refusal of its files as a command's error."""
     try:
         yield
     except (ValueError, CannotTravel) as error:
@@ -452,7 +437,7 @@ def in_flags(text: str) -> str:
     return text
 
 
-def _refuse_changing(names: Sequence[str], outputs: Mapping[str, Path | None]) -> None:
+def refuse_changing(names: Sequence[str], outputs: Mapping[str, Path | None]) -> None:
     """Refuse outputs among the files. They would change the units, so that the command could not resume."""
     for option, path in outputs.items():
         for name in filter(None, names):

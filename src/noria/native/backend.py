@@ -47,7 +47,7 @@ from noria.native.commands.packages import PackageOption
 from noria.native.commands.scripts import imported_by
 from noria.native.commands.slurm_advice import check_slurm_scripts
 from noria.native.dependencies.requirements import Requirements
-from noria.native.files.details import CallDetails, note_in_state
+from noria.native.files.details import CallDetails
 from noria.native.files.hub_models import ModelVariables
 from noria.native.functions import NativeCall, NativeFunction, name_of
 from noria.native.future import NativeFuture
@@ -68,6 +68,7 @@ from noria.primitives.errors import InvalidOption
 from noria.work.carried.lookup_guest import sent_name
 
 if TYPE_CHECKING:
+    from noria.client.resume.record import ResultRecord
     from noria.client.resume.tier import ResumeTier
     from noria.native.detached.thread import DetachedThread
     from noria.native.project.frozen import FrozenProject
@@ -117,13 +118,13 @@ class NativeBackend:
             ending.on_close.append(self.project_return.close)
             if not isinstance(job, LocalJob):
                 ending.on_close.append(source.tell_of_readings)
-        self._history: ProjectHistory | None = None
+        self.history: ProjectHistory | None = None
         if self.calls.run is not None:
             from noria.native.resume.project import open_history
 
-            self._history = open_history(self.calls.run, native)
-            if self._history is not None and self.project_return is not None:
-                self._history.missed = self.project_return.missed
+            self.history = open_history(self.calls.run, native)
+            if self.history is not None and self.project_return is not None:
+                self.history.missed = self.project_return.missed
         self.frozen: FrozenProject | None = None
         """What a detached job's calls get in place of the view's answers."""
         # The header takes one part.
@@ -295,7 +296,7 @@ class NativeBackend:
         return window if isinstance(self._job, LocalJob) else self._job.map_window(window)
 
     def start_command(
-        self, argv: Sequence[AnyPath], nonce: bytes | None, label: str, record: AttemptRecord | None = None
+        self, argv: Sequence[AnyPath], label: str, line: ResultRecord | None = None
     ) -> NativeFuture[bytes]:
         """Queue a command. See `NativeExecutor.submit_command`."""
         words, _, files = self.native.files.call(None, argv, has_future=False)
@@ -305,16 +306,15 @@ class NativeBackend:
         if not files.roots:
             self.native.files.outside.tell_of_links(" ".join(command))
             self.native.project.tell_program()
-        if self.calls.run is not None:
+        if line is not None:
+            line.attach(files)
+        elif self.calls.run is not None:
             from noria.native.resume.commands import reused_command
 
-            if nonce is not None or record is not None:
-                raise InvalidOption("nonce", "is chosen by resume: remove one of the two")
             if reused := reused_command(self.calls.run, self.native, command, files):
                 return reused
         resumed = self._resumed(files, None)
-        # A kept result may rest on files of the project that have changed since.
-        record = resumed.attempts if resumed else record or AttemptRecord(seed=None if files.roots else nonce)
+        record = resumed.attempts if resumed else AttemptRecord()
         call = self._model_variables.added_to(
             self._header(record, command=command, project=files.roots), files.models
         )
@@ -360,7 +360,7 @@ class NativeBackend:
         native = self.native
         has_checkpoint = bool(native.limits.checkpoint)
         return ResumedUnit(
-            files.record, sent, self._history, has_checkpoint=has_checkpoint, has_state=native.has_state
+            files.record, sent, self.history, has_checkpoint=has_checkpoint, has_state=native.has_state
         )
 
     def _header(self, record: AttemptRecord, **what: Any) -> Call:
@@ -472,16 +472,14 @@ class NativeBackend:
         series.wish = self.native.wish
         series.project = None if self.frozen else self.native.project.source
         series.frozen = self.frozen
-        series.details = self._details(future, record, files)
+        series.details = self._details(future, files)
         series.join = join
         if join is None and self._joiner is not None:
             self._joiner.flush()
         series.order(future, is_bounded=is_bounded)
         return future
 
-    def _details(
-        self, future: NativeFuture[Any], record: AttemptRecord, files: UnitFiles
-    ) -> CallDetails | None:
+    def _details(self, future: NativeFuture[Any], files: UnitFiles) -> CallDetails | None:
         """Take the details of a call's files, and note them if a later run may seek its unit at a miner."""
         details = files.details
         files.details = b""
@@ -489,8 +487,6 @@ class NativeBackend:
             return None
         if future.resumed is not None and files.places is not None and files.inputs is not None:
             details = with_backups(details, files.source, files.inputs.folder)
-        if isinstance(self._job, LocalJob) or not record.is_resumable:
+        if isinstance(self._job, LocalJob) or future.resumed is None:
             return CallDetails(details)
-        if future.resumed is not None:
-            return CallDetails(details, future.resumed.note_details(details, self.native.limits.seconds))
-        return CallDetails(details, note_in_state(files.source.folder.id, details))
+        return CallDetails(details, future.resumed.note_details(details, self.native.limits.seconds))

@@ -40,7 +40,6 @@ from noria.client.dispatch.workers import (
 from noria.client.files.executor_files import AnyPath
 from noria.client.files.inputs.selection import FileRule
 from noria.client.files.outside import OutsideNames
-from noria.client.files.place_turns import TurnLine
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
 from noria.client.job.corrections import Corrections
 from noria.client.job.exit import finish_at_exit
@@ -55,6 +54,7 @@ from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.inside import current_grant
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.status import JobView
+from noria.market.requester.verification.policy import VerificationPolicy
 from noria.native.backend import NativeBackend
 from noria.native.conda import CondaChoice, CondaLocks, CondaOption, source_of
 from noria.native.connections.option import Entries, owner_list, require_narrower, user_entries
@@ -70,7 +70,6 @@ from noria.native.matchmaking.sizes import MachineSize
 from noria.native.matchmaking.view_wish import view_wish
 from noria.native.native_calls import NativeCalls
 from noria.native.project.choice import choose_project
-from noria.native.retries.record import AttemptRecord
 from noria.native.thread import NativeJobThread
 from noria.primitives.differences import AllowOption
 from noria.primitives.errors import InvalidOption
@@ -81,6 +80,7 @@ from noria.work.files.source import FolderSource
 
 if TYPE_CHECKING:
     from noria.client.estimates.local import Estimate
+    from noria.client.resume.record import ResultRecord
     from noria.client.resume.run import ResumeSession
     from noria.native.detached.thread import DetachedThread
 
@@ -288,7 +288,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         settings = replace(settings, labels=listed_labels(labels))
         header = per_call.header()
         seconds = detach_seconds(detach, resume, header.seconds, replicas, deadline)
-        project = choose_project(mirror, _saw_project(resume))
+        project = choose_project(mirror, self._saw_project(resume))
         connect_job = partial(NativeJobThread, settings, patience, connect=per_call.connect)
         # The network decides whether calls see the project, and so how their files are named.
         job = connect_job() if project.source else None
@@ -298,7 +298,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
                 per_call, origins, setup, seed, files, output, trust_results, writes, mirror, project
             )
             native.take(max_tasks_per_child, join, logs)
-            run = run_of(resume, changed, native.files, native.streams, settings.choice)
+            run = self._run_of(resume, changed, native, settings.choice)
             native.send_initargs(run.folder if run else None)
             self._detached = self._detached_thread(settings, run, seconds, per_call.connect)
         if self._detached is None:
@@ -317,6 +317,22 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             self._backend.detach(self._detached)
         self._hired_for = per_call.connect
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
+
+    @staticmethod
+    def _saw_project(resume: AnyPath | None) -> bool | None:
+        """Return whether the resume folder's calls have seen the project; None if it has none."""
+        if resume is None:
+            return None
+        from noria.native.resume.project import saw_project
+
+        return saw_project(resume)
+
+    @staticmethod
+    def _run_of(
+        resume: AnyPath | None, changed: Changed, native: NativeCalls, policy: VerificationPolicy | None
+    ) -> ResumeSession | None:
+        """Open the resume folder, if there is one. No job has been opened or adopted yet."""
+        return run_of(resume, changed, native.files, native.streams, policy)
 
     def _detached_thread(
         self, settings: JobThreadSettings, run: ResumeSession | None, seconds: float, connect: tuple[str, ...]
@@ -414,7 +430,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         origins = ModuleTransferPolicy(packages, fresh, is_local=True)
         # A fingerprint would not notice that such a package has been rebuilt.
         origins.uses_own_builds = resume is None
-        project = choose_project(mirror, _saw_project(resume))
+        project = choose_project(mirror, cls._saw_project(resume))
         start_job = partial(LocalJob, max_workers, logs=logs, allowed=allowed)
         job = start_job() if project.source else None
         with _closed_on_error(job):
@@ -423,7 +439,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
                 per_call, origins, setup, seed, files, output, trust_results, writes, mirror, project
             )
             native.take(max_tasks_per_child, join, logs)
-            run = run_of(resume, changed, native.files, native.streams)
+            run = cls._run_of(resume, changed, native, None)
             native.send_initargs(run.folder if run else None)
             refuse_prepaid(run)
         job = job or start_job()
@@ -464,12 +480,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         return self._dispatcher.submit(fn, args, kwargs)
 
     def submit_command(
-        self,
-        argv: Sequence[AnyPath],
-        *,
-        nonce: bytes | None = None,
-        label: str = "",
-        record: AttemptRecord | None = None,
+        self, argv: Sequence[AnyPath], *, label: str = "", record: ResultRecord | None = None
     ) -> NativeFuture[bytes]:
         """Schedule a program of the miners or of ``packages``. The future's value is its standard output.
 
@@ -478,14 +489,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         argv
             The program and its arguments, which no shell reads. A `pathlib.Path` travels with the call.
             If it fails, the error's ``stdout`` has its standard output.
-        nonce
-            Up to 32 bytes that make the call resumable: a later job that submits the same command, files and
-            limits with this nonce gets the result that a miner has kept, and does not pay again.
-            It has no effect if calls see the project, whose files may have changed.
         label
             Names the unit in `noria web`.
         record
-            For `noria job run`: keeps the call's attempts and checkpoint on disk, and replaces `nonce`.
+            For `noria job run`: the place in the resume folder of a line that it has looked up itself.
 
         Raises
         ------
@@ -495,7 +502,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         self._dispatcher.check_open()
         if isinstance(argv, str | bytes | os.PathLike):
             raise TypeError(f'a command is a list, such as ["ls", "-l"], not {argv!r:.80}')
-        future = self._backend.calls.start(self._backend.start_command, argv, nonce, label, record)
+        future = self._backend.calls.start(self._backend.start_command, argv, label, record)
         self._backend.calls.name(future, label or " ".join(map(str, argv))[:200])
         return self._dispatcher.track(self._backend.calls.errors.watch(future))
 
@@ -658,22 +665,6 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         """The sentence that says why calls do not see the project; empty if they do."""
         return self._backend.native.project.problem
 
-    def _use_line(self, line: TurnLine) -> None:
-        """Write the calls' files to the places of a command's ``--writes``."""
-        self._backend.calls.files.use_line(line)
-
-    def _use_details(self, details: bytes) -> None:
-        """Give the files of `use_folder` their times and execute bits."""
-        self._backend.calls.files.fixed_details = details
-
-    def _serve_command_line(self) -> None:
-        """Let advice name the options of ``noria job run``."""
-        self._backend.is_command_line = True
-
-    def _use_zone(self, zone: tuple[str, ...]) -> None:
-        """Give commands the time zone in which their run began."""
-        self._backend.zone = zone
-
     def _machine_sizes(self) -> list[MachineSize]:
         """Return the sizes of the machines that may run this executor's functions; none if none is known."""
         if isinstance(self._job, LocalJob):
@@ -725,14 +716,6 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     def top_up(self, amount: str | int) -> None:
         """Add to the budget. See `Executor.top_up`."""
         self._job.top_up(amount_of("amount", amount))
-
-
-def _saw_project(resume: AnyPath | None) -> bool | None:
-    if resume is None:
-        return None
-    from noria.native.resume.project import saw_project
-
-    return saw_project(resume)
 
 
 @contextmanager

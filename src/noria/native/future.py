@@ -256,7 +256,7 @@ class NativeFuture(NetworkFuture[T]):
                 and self._waits_for_project(project, series, result)
             ):
                 self._is_kept = bool(
-                    project.observer and project.observer.refuses_stale and project.observer.stale
+                    project.observer and project.observer.on_stale == "refuse" and project.observer.stale
                 )
                 return
             if series is not None and series.has_failed(result):
@@ -287,7 +287,7 @@ class NativeFuture(NetworkFuture[T]):
         if observer is None or not observer.stale:
             return self.waits_after_clash(result, tuple)
         self.charge(result)
-        if observer.refuses_stale:
+        if observer.on_stale == "refuse":
             self.fail(OperationError(STALE.format(name=self._name, path=observer.stale)))
             return True
         series.record.note_repeat()

@@ -1,25 +1,17 @@
 """What `noria job run --native` reads and refuses before it pays."""
 
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from noria.batch.folder import UnitFolder
 from noria.batch.job.batch_job import BatchJob
+from noria.batch.native.command import NativeCommand
 from noria.batch.native.lines import Line, plan_lines
-from noria.batch.native.map import CommandMap
-from noria.batch.native.record import NAME, Ending, opened_record
-from noria.batch.native.running import NativeCommand, run_lines
-from noria.client.files.unit_files import UnitFiles
-from noria.jail.protocol.calls import PROGRAM, Call
-from noria.jail.protocol.outputs import pack_output
-from noria.native.future import NativeFuture
-from noria.native.result import NativeResult
+from noria.batch.native.record import NAME
+from noria.batch.native.running import run_lines
 from noria.primitives.errors import BadArgument, OperationError
-from noria.work.files.manifest import EMPTY_FOLDER
-from noria.work.units.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
+from tests.cli.native.folders import add_ending, opened
 
 TEXTS = ["Zoë's scene.blend", "$(id); {} *", "007", "007"]
 SAVED = {
@@ -93,77 +85,49 @@ def test_a_senseless_option_is_named(typed: str, words: str, capsys: pytest.Capt
     assert_one_line_error(noria_here(capsys, "job", "run", *typed.split()), 2, words)
 
 
-def test_a_nonce_lasts_as_long_as_its_folder_line_and_attempt() -> None:
+def test_a_nonce_lasts_as_long_as_its_folder_and_line() -> None:
     line = Line(1, "a")
-    with opened_record(Path("one"), ["echo"], b"") as record:
-        first = record.nonce(line, 0)
-        others = {record.nonce(line, 1), record.nonce(Line(1, "b"), 0), record.nonce(Line(2, "a", 1), 0)}
-    with opened_record(Path("two"), ["echo"], b"") as record:
-        assert len({first, record.nonce(line, 0), *others}) == 5
-    with opened_record(Path("one"), ["echo"], b"") as record:
-        assert record.nonce(Line(9, "a"), 0) == first
+    with opened("echo") as store:
+        first = store.nonce(line)
+        others = {store.nonce(Line(1, "b")), store.nonce(Line(2, "a", 1))}
+    with opened("echo", folder="two") as store:
+        assert len({first, store.nonce(line), *others}) == 4
+    with opened("echo") as store:
+        assert store.nonce(Line(9, "a")) == first
 
 
 def test_a_folder_serves_one_run_and_one_command() -> None:
-    def open_and_write(command: str, files: bytes, error: str | None = None) -> None:
-        with opened_record(Path("out"), [command], files) as record:
-            record.write(Line(), Ending(0, "1", "", error=error))
-
-    with (
-        opened_record(Path("out"), ["ecoh"], b"1"),
-        pytest.raises(OperationError, match="is running a command"),
-    ):
-        open_and_write("ecoh", b"1")
-    open_and_write("ecoh", b"1", "exit code 127")
-    open_and_write("echo", b"1")
+    Path("data").write_text("1")
+    with opened("ecoh"), pytest.raises(OperationError, match="is running a command"):
+        opened("ecoh").__enter__()
+    add_ending(error="exit code 127")
+    with opened("echo", files=["data"]):
+        add_ending()
     with pytest.raises(OperationError, match=r"another command, `echo`.*another --output-dir"):
-        open_and_write("cat", b"1")
+        opened("cat", files=["data"]).__enter__()
+    Path("data").write_text("22")
     with pytest.raises(OperationError, match="other --files"):
-        open_and_write("echo", b"2")
+        opened("echo", files=["data"]).__enter__()
     Path("out", NAME, "run").write_text("?")
     with pytest.raises(OperationError, match="is damaged"):
-        open_and_write("echo", b"1")
+        opened("echo").__enter__()
 
 
-def test_a_resumed_run_deletes_the_file_that_a_killed_one_was_saving(tmp_path):
-    with opened_record(out := tmp_path / "resumed", ["true"], b""):
-        (out / "frames").mkdir()
+def test_a_resumed_run_deletes_the_file_that_a_killed_one_was_saving():
+    with opened("true"):
+        Path("out/frames").mkdir()
         for name in (".noria-0123456789abcdef.partial", "1.partial"):
-            (out / "frames" / name).touch()
-    with opened_record(out, ["true"], b""):
-        assert [path.name for path in (out / "frames").iterdir()] == ["1.partial"]
+            Path("out/frames", name).touch()
+    with opened("true"):
+        assert [path.name for path in Path("out/frames").iterdir()] == ["1.partial"]
 
 
-@pytest.mark.parametrize("trouble", ["", "no record", "given up"])
-def test_a_miner_may_forget_a_result_only_once_its_line_is_recorded(trouble: str) -> None:
-    released: list[bool] = []
-    result = NativeResult(
-        unit_id=bytes(32),
-        program=PROGRAM,
-        input_id=bytes(32),
-        fuel_limit=1,
-        status=Status.OK,
-        output=pack_output(b"paid", EMPTY_FOLDER),
-        fuel=1,
-        log=b"",
-        replicas=(),
-        own_run=False,
-        cost=1,
-        seconds=1,
-        release=partial(released.append, True),
-    )
-    call = Call(1, 64 << 20, 1, b"", ("echo",), is_resumable=True)
-    future = NativeFuture("echo", lambda stdout, _log, **_: bytes(stdout), call, UnitFiles(), None)
-    with opened_record(Path("out"), ["echo"], b"") as record:
-        calls = CommandMap(["echo"], [Line()], record, UnitFolder((), None), lambda *_: None)
-        if trouble == "given up":
-            future.cancel()
-        else:
-            future.add_done_callback(partial(calls._store, Line(), 0))
-        if trouble == "no record":
-            Path("out", NAME, "lines", Line().key).mkdir()
-        future.receive(result)
-    assert bool(released) == (not trouble)
+def test_a_complete_folder_gives_its_output_without_a_node(no_node, capfd):
+    with opened("echo"):
+        add_ending(stdout=b"kept\n")
+    words = "job", "run", "--native", "--node", no_node, "--output-dir", "out", "--", "echo"
+    done = noria_here(capfd, *words)
+    assert (done.returncode, done.stdout, "nothing was spent" in done.stderr) == (0, "kept\n", True)
 
 
 def test_a_python_caller_cannot_ask_for_checks_that_a_command_lacks(no_node: str) -> None:

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from PIL import Image
 
-from noria.batch.native.record import NAME
 from tests.cli.command import NORIA, assert_one_line_error, noria
+from tests.cli.native.folders import query
 from tests.conftest import REPOSITORY
 from tests.native.jails import require_jail
 from tests.node.networks import wait_for
@@ -96,11 +96,11 @@ def test_a_killed_run_resumes_and_pays_each_line_once(network: Path) -> None:
     with subprocess.Popen([*NORIA, *MAP, *COMMAND], stdout=subprocess.DEVNULL) as killed:
         try:
             [waiting] = wait_for("the held call", lambda: list(network.rglob("waiting")), 90)
-            wait_for("a finished line", lambda: list(Path("out", NAME, "lines").glob("*[!l]")), 90)
+            wait_for("a finished line", lambda: query("select 1 from results"), 90)
             assert_one_line_error(noria(*MAP, *COMMAND), 1, f"process {killed.pid} is running")
         finally:
             killed.kill()
-    before = len(list(Path("out", NAME, "lines").glob("*[!l]")))
+    before = len(query("select 1 from results"))
     # A second run of the held line would never be let go.
     waiting.with_name("go").touch()
     again = noria(*MAP, "--json", *COMMAND)

@@ -23,6 +23,7 @@ from noria.native.reports import WORKER_NOTES_MAX, CallReport, agreed_log
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status
 from tests.cli.command import noria
+from tests.cli.native.folders import forget_a_result
 from tests.client.files.differential import contents, named, replaced
 from tests.client.files.forged import answer, deliver, executor_files, line, state
 from tests.native.fake_miners import Miner, call_of, native_job
@@ -290,7 +291,7 @@ def test_a_command_resumes_although_its_lines_have_removed_its_files(mirrored):
 
     book_lines("a.txt")
     # A kill has come between the line's removal and its record.
-    next(Path("out/.noria-run/lines").iterdir()).unlink()
+    forget_a_result()
     book_lines("a.txt")
     assert "1 done before" in book_lines("a.txt", "b é.txt")
     assert (contents("data"), contents("booked")) == (set(), {b"one", b"two"})

@@ -22,6 +22,7 @@ from noria.client.resume.program import current_script_run
 from noria.client.resume.record import ResultRecord
 from noria.primitives.disk.databases import SharedDatabase
 from tests.cli.command import noria
+from tests.cli.native.folders import forget_a_result
 from tests.client.network_world import executor, world
 from tests.native.jails import require_jail
 
@@ -220,7 +221,7 @@ def test_the_lines_of_a_command_append_and_resume(is_native):
     run("aab")
     # A kill has come between a line's edit and its record, and has cut the log.
     if is_native:
-        next(Path("out/.noria-run/lines").iterdir()).unlink()
+        forget_a_result()
     else:
         Path("out.jsonl").write_text("".join(Path("out.jsonl").read_text().splitlines(True)[1:]))
     with Path("out/.noria-run/edits" if is_native else ".out.jsonl.edits").open("ab") as log:

@@ -53,7 +53,7 @@ def test_no_report_changes_a_protected_path(action, monkeypatch, project):
 
 def test_a_command_protects_its_own_files():
     create("job.txt")
-    folder = UnitFolder(["data"], Path("out"), Path("log"), writes=["."], mirror=True, native_bytes=1 << 20)
+    folder = UnitFolder(["data"], Path("out"), Path("log"), writes=["."])
     assert list(folder.places.saved(["out/a", "log", "job.txt"])) == ["job.txt"]
 
 

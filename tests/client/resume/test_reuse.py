@@ -456,8 +456,6 @@ def test_what_cannot_resume_is_refused():
                 joblib.parallel_config(backend="noria", **settings),
             ):
                 joblib.Parallel()([joblib.delayed(abs)(1)])
-    with native() as executor, pytest.raises(InvalidOption, match="nonce"):
-        executor.submit_command(["true"], nonce=b"1")
 
 
 def test_a_function_that_may_be_renamed_is_announced(capsys, monkeypatch):

@@ -10,6 +10,7 @@ from tests.compatibility.names.surface import Surface, broken, surface
 REMOVED = [
     "commands: noria deploy no longer takes --node-modules",
     "commands: noria deploy no longer takes --keep-home",
+    "python: noria.NativeExecutor.submit_command takes no nonce any more",
 ]
 """What has gone on purpose. The change log gives each its upgrade step."""
 

@@ -9,7 +9,7 @@ import pytest
 from noria import NativeExecutor, SandboxWarning
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.inputs.details import details_of, relocated, with_details
-from noria.native.files.details import EARLIER_MAX, CallDetails, note_in_state
+from noria.native.files.details import CallDetails
 from noria.work.files.manifest import FILES_MAX, Entry, Folder
 from noria.work.files.source import FolderSource
 from tests.cli.command import noria
@@ -82,16 +82,6 @@ def test_a_reused_command_says_that_its_files_have_another_order_in_time(local, 
     assert newest(a=1, b=2, c=3) == (b"b", False)
     assert newest(a=5, b=6, c=1) == (b"b", False)
     assert newest(a=7, b=6) == (b"b", True)
-
-
-def test_a_long_calls_details_outlast_many_runs_with_other_times(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    files = FolderSource(Folder([Entry("a", 0, ())]), {})
-    runs = [b'{"a":[%d,false]}' % number for number in range(EARLIER_MAX + 2)]
-    noted = [note_in_state(files.folder.id, details) for details in runs]
-    first = CallDetails(runs[0]).added_to(files)
-    assert first in list(CallDetails(runs[30], noted[30]).earlier_folders(files))
-    assert noted[-1] == runs[1:-1]
 
 
 def test_a_full_folder_travels_without_details_and_with_a_warning():

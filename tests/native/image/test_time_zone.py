@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, RunChanged
-from noria.batch.native.record import opened_record
 from noria.functions.preludes.call_setup import call_setup
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.hints import JailHints, hints_in
 from noria.native.functions import NativeFunction
 from noria.native.image.build import ImageBuilder
 from noria.native.image.origins import ModuleTransferPolicy
+from tests.cli.native.folders import opened
 from tests.native.jails import require_jail
 from tests.native.warm_jail import run, send  # noqa: F401
 
@@ -86,8 +86,8 @@ def test_a_command_gets_the_zone_or_a_warning(move_to, tmp_path, monkeypatch):
 def test_a_resumed_command_keeps_the_zone_of_its_first_run(move_to, tmp_path, first, kept):
     for zone in (first, "XYZ-3"):
         move_to(zone)
-        with opened_record(tmp_path, ["date"], b"") as record:
-            assert record.zone == kept
+        with opened("date", folder=tmp_path / "out") as store:
+            assert store.zone == kept
 
 
 @pytest.mark.parametrize("texts", [("/a" * 513,), ("/a\0b",), ("", "../a", "A-1"), ("", "", "A" * 129)])

@@ -130,17 +130,13 @@ def test_everyday_commands_behave_as_at_home_or_noria_says_why(miners, monkeypat
     assert_like_home(NativeExecutor, miners=miners, **SMALL, **options)
 
 
-@pytest.mark.parametrize("by", ["resume", "nonce", "detach"])
+@pytest.mark.parametrize("by", ["resume", "detach"])
 def test_a_kept_result_is_found_although_its_file_has_another_time(miners, monkeypatch, by):
     def times_seen(seconds, *words, **options):
         os.utime("data", (seconds, seconds))
-        resume = None if by == "nonce" else "run"
-        with NativeExecutor(miners=miners[1:], files=["data"], resume=resume, **SMALL, **options) as executor:
+        with NativeExecutor(miners=miners[1:], files=["data"], resume="run", **SMALL, **options) as executor:
             futures = [
-                executor.submit_command(
-                    ["sh", "-c", "stat -Lc %Y data; date +%N", word], nonce=None if resume else word.encode()
-                )
-                for word in words
+                executor.submit_command(["sh", "-c", "stat -Lc %Y data; date +%N", word]) for word in words
             ]
         return [future.result().split() for future in futures]
 

@@ -14,11 +14,6 @@ def consent_of(genesis_root: bytes) -> bool | None:
     return _answer_in(_folder() / genesis_root.hex())
 
 
-def has_any_consent() -> bool:
-    """Return whether the user has given consent in any group."""
-    return any(map(_answer_in, _folder().glob("*")))
-
-
 def save_consent(genesis_root: bytes, is_given: bool) -> None:
     """Store the user's answer for a group, or raise `OperationError`."""
     with writing(path := _folder() / genesis_root.hex()):

@@ -51,7 +51,7 @@ class BatchJob:
     warnings: list[str] = field(default_factory=list, init=False)
 
     @contextmanager
-    def executor(self, make: Callable[[], E], folder: UnitFolder) -> Iterator[E]:
+    def executor(self, make: Callable[[], E], folder: UnitFolder | None = None) -> Iterator[E]:
         """Create the job's executor, give it the files, and shut it down on exit."""
         try:
             executor = make()
@@ -60,7 +60,7 @@ class BatchJob:
         except (ValueError, CannotTravel) as error:
             text = error.for_flag() if isinstance(error, InvalidOption) else in_flags(str(error))
             raise BadArgument(text) from None
-        if folder.source is not None:
+        if folder is not None and folder.source is not None:
             executor.use_folder(folder.source, folder.outside)
         try:
             # A local executor has no job.

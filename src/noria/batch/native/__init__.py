@@ -7,17 +7,17 @@ Terms:
 
 - A line's *ending* is the outcome of its paid call: its output and files, or its failure.
 - A line is *due* if it needs a call, and *open* until it has an ending.
-- The *record* is the hidden folder in the output folder that keeps the endings.
 
 The flow:
 
-- `lines` plans the calls, `placeholders` fills their commands, and `running` opens the `record` and the job.
-- `map` submits the due lines, records their endings, and delivers these in the order of the lines.
+- `lines` plans the calls of a `command`, `placeholders` fills them in, and `running` connects the executor.
+- `store` keeps the results in the executor's resume folder, and `record` the command that they belong to.
+- `map` submits the due lines, and delivers their endings in the order of the lines.
 - `detached` stores what a later command needs after ``--detach``, and `collecting` gives those results.
 
 Invariants:
 
-- A miner, or a detached job's order book, keeps a result until its ending is on the disk.
+- A miner, or a detached job's order book, keeps a result until it is on the disk.
 - A line's nonce stays the same until its call has ended, so a repeated order finds the kept result.
 - A folder with results or prepaid calls refuses another command, and other files.
 """

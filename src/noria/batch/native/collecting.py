@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Callable
-from contextlib import ExitStack, chdir
-from functools import partial
+from contextlib import ExitStack, chdir, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -13,13 +14,14 @@ import msgspec
 
 from noria.batch.folder import file_errors
 from noria.batch.job.batch_job import BatchJob
-from noria.batch.native.detached import DetachedRun, Detachment, with_results
+from noria.batch.native.command import NativeCommand
+from noria.batch.native.detached import DetachedRun, fetched_nonces
 from noria.batch.native.lines import Line
 from noria.batch.native.map import CommandMap
-from noria.batch.native.record import Ending, saw_project
-from noria.batch.native.running import NativeCommand, command_executor, open_run, unit_folder
+from noria.batch.native.record import Ending
+from noria.batch.native.running import command_executor
+from noria.batch.native.store import LineStore
 from noria.native.limits import NativeCallOptions
-from noria.native.project.choice import NO_CONSENT, choose_project
 from noria.primitives.errors import OperationError
 from noria.primitives.times import DAY_SECONDS
 
@@ -40,60 +42,34 @@ def collect_lines(
     output_dir = output_dir.absolute()
     if not (home := Path(os.fsdecode(terms.folder))).is_dir():
         raise OperationError(f"the command ran in {home}, which is gone: create that folder again")
+    command = NativeCommand(
+        terms.template,
+        terms.lines,
+        (),
+        output_dir,
+        writes=terms.writes,
+        mirror=terms.mirror or None,
+        options=NativeCallOptions(**cast("dict[str, Any]", terms.options)),
+    )
     with chdir(home), file_errors(), ExitStack() as stack:
-        has_view = bool(saw_project(output_dir, is_prepaid=True))
-        command = NativeCommand(
-            terms.template,
-            terms.lines,
+        # A job opens only if the folder's own has expired since the fetching.
+        store = stack.enter_context(LineStore(job, command, DAY_SECONDS, collects=True))
+        if terms.writes or store.saw_project:
             # No call is sent, so the files matter only where returned ones may replace them.
-            terms.files if terms.writes or has_view else (),
-            output_dir,
-            writes=terms.writes,
-            mirror=terms.mirror or None,
-            options=NativeCallOptions(**cast("dict[str, Any]", terms.options)),
-            saw_project=has_view,
-        )
-        if has_view and not command.sees_project:
-            problem = choose_project(None).problem or NO_CONSENT
-            raise OperationError(
-                f"the calls have seen the project, but {problem}. The fetched results are safe"
-            )
-        folder = unit_folder(job, command)
-        if terms.writes and not has_view and folder.inputs_id + folder.models_digest != terms.files_id:
-            raise OperationError(
-                "--files have changed since the command, and --writes could replace the changes: undo them, "
-                "and collect again. The fetched results are safe"
-            )
-        opened = open_run(
-            output_dir,
-            command,
-            folder,
-            terms.files_id,
-            terms.pins,
-            terms.conda,
-            is_prepaid=True,
-            collects=True,
-        )
-        record = stack.enter_context(opened)
-        calls = CommandMap(
-            terms.template,
-            terms.lines,
-            record,
-            folder,
-            on_ending,
-            job.reporter,
-            first_attempts=run.first_attempts,
-        )
+            store.command = command = replace(command, files=terms.files)
+        calls = stack.enter_context(CommandMap(command, store, on_ending, job.reporter))
         calls.holds_back = True
-        calls.keep_only(partial(with_results, output_dir), keeps_attempts=command.keeps_attempts)
+        fetched = fetched_nonces(output_dir)
+        if not fetched:
+            store.open_alone()
         try:
-            if calls.due:
-                # A job opens only if the folder's own has expired since the fetching.
-                detachment = Detachment(output_dir, DAY_SECONDS, collects=True)
-                with command_executor(job, command, folder, record, detachment) as executor:
-                    calls.run(executor, is_resumable=True, keeps_attempts=command.keeps_attempts)
+            with command_executor(job, command, store) if fetched else nullcontext() as executor:
+                calls.plan()
+                calls.due = deque(line for line in calls.due if store.nonce(line) in fetched)
+                if executor is not None:
+                    calls.run(executor)
         finally:
-            calls.finish(is_resumable=True)
+            calls.finish()
         if calls.is_complete:
             msgspec.structs.replace(run, stage="done").save(output_dir)
     return calls

@@ -1,33 +1,25 @@
 """``--detach``: what a later command needs to finish a run whose calls go on without it.
 
-``.noria-run/detached`` holds a `DetachedRun`, and ``.noria-run`` is also the resume folder of the job's order
-book. The book knows a call by its line's nonce, which does not cover the command or its files. So neither may
-change while the book has calls, or a line would get the result of another command.
+``.noria-run/detached`` holds a `DetachedRun`, beside the job's order book. The book knows a call by its
+line's nonce, which does not cover the command or its files. So neither may change while the book has calls,
+or a line would get the result of another command.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable
 from contextlib import closing
-from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Final, Literal
 
 import msgspec
 
 from noria.batch.native.lines import Line
 from noria.batch.native.record import NAME, read_value, write_value
-from noria.client.job.settings import JobThreadSettings
 from noria.client.resume.folder import NAME as RESUME
 from noria.native.detached.option import BOOK, prepaid_count
-from noria.native.executor import NativeExecutor
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument
-
-if TYPE_CHECKING:
-    from noria.client.resume.run import ResumeSession
-    from noria.native.detached.thread import DetachedThread
 
 FILE: Final = "detached"
 
@@ -68,13 +60,10 @@ DIFFERENCES: Final = {
 
 
 class DetachedRun(msgspec.Struct, frozen=True):
-    """One pass over the lines, which may take several commands.
+    """One pass over the lines, which may take several commands. It repeats no line that has failed in it.
 
     Attributes
     ----------
-    first_attempts
-        The attempt with which the pass began each line, by its key, unless that is 0. A failure of that
-        attempt is the line's result in this pass, and an earlier one is not.
     stage
         ``left`` once a command has left the calls to the miners, and ``done`` once one has given all results.
     allow
@@ -82,7 +71,6 @@ class DetachedRun(msgspec.Struct, frozen=True):
     """
 
     terms: RunTerms
-    first_attempts: dict[str, int]
     stage: Literal["new", "left", "done"] = "new"
     allow: tuple[str, ...] = ()
 
@@ -145,51 +133,13 @@ def difference(earlier: RunTerms, terms: RunTerms) -> str:
     return next(text for name, text in DIFFERENCES.items() if getattr(earlier, name) != getattr(terms, name))
 
 
-def with_results(output_dir: Path, nonces: Iterable[bytes]) -> set[bytes]:
-    """Return those nonces whose results the folder's book has."""
+def fetched_nonces(output_dir: Path) -> set[bytes]:
+    """Return the nonces of the results that the folder's book has."""
     from noria.native.detached.book import OrderBook
 
     with closing(OrderBook(_book_path(output_dir))) as book:
-        return book.result_nonces().intersection(nonces)
+        return book.result_nonces()
 
 
 def _book_path(output_dir: Path) -> Path:
     return output_dir / NAME / RESUME / BOOK
-
-
-@dataclass(frozen=True, slots=True)
-class Detachment:
-    """The output folder of a detached job, the time until its deadline, and whether it only `collects`."""
-
-    output_dir: Path
-    seconds: float
-    collects: bool = False
-
-
-class DetachedCommandExecutor(NativeExecutor):
-    """A detached `NativeExecutor` without ``resume``, because the run's record keeps the results."""
-
-    def __init__(self, detachment: Detachment, **options: Any) -> None:
-        self._detachment = detachment
-        super().__init__(**options)
-
-    def _detached_thread(
-        self, settings: JobThreadSettings, run: ResumeSession | None, seconds: float, connect: tuple[str, ...]
-    ) -> DetachedThread:
-        from noria.native.detached.thread import DetachedThread
-
-        output_dir = self._detachment.output_dir.absolute()
-        return DetachedThread(
-            replace(settings, may_lower_budget=False),
-            output_dir / NAME,
-            self._detachment.seconds,
-            collects=self._detachment.collects,
-            locks_budget=not settings.has_default_budget,
-            connect=connect,
-            output_dir=output_dir,
-        )
-
-    def can_leave(self) -> bool:
-        """Return whether the miners have calls, and need this process no more."""
-        held = self.stats().detached
-        return held is not None and held.can_leave and held.calls > 0

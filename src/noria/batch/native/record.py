@@ -1,35 +1,21 @@
-"""The hidden record in the output folder, from which the same command resumes.
+"""The hidden folder ``.noria-run`` in a command's output folder, and the terms on which it keeps results.
 
-``.noria-run/run`` holds a `_SavedRun`, and ``.noria-run/lines/KEY`` the latest `Ending` of each line, both in
-MessagePack. ``.noria-run/attempts/KEY`` holds a line's `AttemptRecord`, if it has retries, a checkpoint
-or destinations. ``.noria-run/folders`` lists the folders of ``--writes`` that the calls got, and
-``.noria-run/edits`` is the log of `LineEdits`. `observed.py` has what the calls have seen of the project.
-A call cannot overwrite them, because its hidden files are never saved.
+It is the resume folder of the command's executor. Beside that, ``run`` holds a `SavedRun`, ``folders`` lists
+the folders of ``--writes`` that the calls got, and ``edits`` is the log of `LineEdits`. A call cannot
+overwrite them, because its hidden files are never saved.
 """
 
 from __future__ import annotations
 
-import hashlib
-import os
 import shlex
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
-from noria.batch.native.lines import Line
-from noria.client.files.inputs.snapshot import steps_of
-from noria.native.image.zone import command_zone
-from noria.native.retries.record import AttemptRecord
-from noria.primitives.disk.file_lock import lock_as_owner
-from noria.primitives.disk.files import sync_folder, write_atomically
+from noria.primitives.disk.files import write_atomically
 from noria.primitives.disk.storage_faults import writing
-from noria.primitives.errors import BadArgument, OperationError
-
-if TYPE_CHECKING:
-    from noria.batch.native.observed import ObservedLines
+from noria.primitives.errors import OperationError
 
 T = TypeVar("T")
 
@@ -37,9 +23,8 @@ NAME: Final = ".noria-run"
 
 
 class Ending(msgspec.Struct, frozen=True):
-    """How a line's paid call has ended. `attempt` counts the line's paid calls before it."""
+    """How a line's call has ended."""
 
-    attempt: int
     cost_wei: str | None
     log: str
     stdout: bytes = b""
@@ -51,13 +36,11 @@ class Ending(msgspec.Struct, frozen=True):
     """The status of a failed unit."""
     details: tuple[str, ...] = ()
     """What the user reads below a failure. A later command of a detached run repeats it."""
-    observed: bytes = b""
-    saved: tuple[str, ...] = ()
-    """If the call has seen the project: the name of its observation, and its files in the output folder."""
+    is_cancelled: bool = False
 
 
-class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The command, files and destinations to which a folder's endings belong. `id` seeds the nonces."""
+class SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The command, files and destinations to which a folder's results belong. `id` seeds the nonces."""
 
     id: bytes
     command: tuple[str, ...]
@@ -74,113 +57,8 @@ class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether the calls see the project. `files` then covers only what that lacks."""
 
 
-class RunRecord:
-    """The endings of a command's lines. Any thread may write that of a line."""
-
-    def __init__(self, lines: Path, run: _SavedRun) -> None:
-        self._lines = lines
-        self._run = run
-        self.zone = run.zone
-        self.project: ObservedLines | None = None
-        """Set it if the calls see the project, and a later run may reuse them."""
-
-    def steady_folders(self, present: frozenset[str]) -> frozenset[str]:
-        """Return the folders of ``--writes`` without those that finished lines have created.
-
-        These would change the other lines' units, so that no miner would find the results that it has kept.
-        """
-        path = self._lines.with_name("folders")
-        given = read_value(path, list[str])
-        if given is not None:
-            files = (name for ending in _endings(self._lines) for name in ending.files)
-            present -= {step for name in files for step in steps_of(name)}.difference(given)
-        write_value(path, sorted(present))
-        return present
-
-    def nonce(self, line: Line, attempt: int) -> bytes:
-        """Return a call's nonce. It is the same after a crash, so a miner returns the result that it kept."""
-        return hashlib.sha256(self._run.id + f"{line.key} {attempt}".encode()).digest()
-
-    def attempts(self, line: Line) -> AttemptRecord:
-        """Return a line's failed attempts. After a change to the command or its files, it has none."""
-        seed = hashlib.sha256(msgspec.msgpack.encode((self._run, line.key))).digest()
-        seed = seed if self.project is None else self.project.seed_for(seed)
-        return AttemptRecord(self._lines.with_name("attempts") / line.key, seed)
-
-    def read(self, line: Line) -> Ending | None:
-        """Return a line's latest ending."""
-        return read_value(self._lines / line.key, Ending)
-
-    def write(self, line: Line, ending: Ending) -> None:
-        """Store a line's ending, so that it survives a power loss."""
-        write_value(self._lines / line.key, ending)
-
-
-@contextmanager
-def opened_record(
-    output_dir: Path,
-    command: Sequence[str],
-    files_id: bytes,
-    connect: tuple[str, ...] = (),
-    mirrored: str = "",
-    packages: tuple[str, ...] = (),
-    conda: str = "",
-    *,
-    has_view: bool = False,
-) -> Iterator[RunRecord]:
-    """Lock a folder's record, or create it.
-
-    Raises
-    ------
-    OperationError
-        If another run uses the folder, or it has results of another command, other files, packages or
-        destinations. A call may have caught a refusal, so its result depends on `connect`.
-    """
-    folder = output_dir / NAME
-    lines = folder / "lines"
-    with writing(folder):
-        lines.mkdir(parents=True, exist_ok=True)
-        sync_folder(output_dir)
-        lock = (folder / "lock").open("a+")
-    if holder := lock_as_owner(lock):
-        raise OperationError(
-            f"process {holder} is running a command in {output_dir}: wait, or choose another --output-dir"
-        )
-    with lock:
-        earlier = read_value(folder / "run", _SavedRun)
-        zone = earlier.zone if earlier else command_zone()
-        run_id = earlier.id if earlier else os.urandom(16)
-        run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored, packages, conda, has_view)
-        if run != earlier:
-            # A command that has only failed may be corrected.
-            if any(ending.error is None for ending in _endings(lines)):
-                raise BadArgument(
-                    f"{output_dir} has results {_difference(earlier, run)}: undo the change to resume, or "
-                    f"begin anew with another --output-dir, or delete {output_dir}"
-                )
-            write_value(folder / "run", run)
-        # A run that was killed while it saved a file has left its beginning.
-        for partial in output_dir.rglob(".noria-*.partial") if earlier else ():
-            with writing(partial):
-                partial.unlink()
-        yield RunRecord(lines, run)
-
-
-def saw_project(output_dir: Path, *, is_prepaid: bool) -> bool | None:
-    """Return whether a folder's paid calls have seen the project; None if it has none."""
-    run = read_value(output_dir / NAME / "run", _SavedRun) if (output_dir / NAME).is_dir() else None
-    if run is None or not (
-        is_prepaid or any(one.error is None for one in _endings(output_dir / NAME / "lines"))
-    ):
-        return None
-    return run.has_view
-
-
-def _endings(lines: Path) -> Iterator[Ending]:
-    return filter(None, (read_value(path, Ending) for path in lines.iterdir() if "." not in path.name))
-
-
-def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
+def difference_of(earlier: SavedRun | None, run: SavedRun) -> str:
+    """Say how the results of an `earlier` command differ from those that this one would give."""
     if earlier is None:
         return "of an unknown command"
     if earlier.command != run.command:

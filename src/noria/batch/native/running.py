@@ -1,140 +1,40 @@
-"""Joins the files, the record and the job of an installed command."""
+"""Joins an installed command, its stored lines and its executor."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass, field, replace
-from functools import cached_property, partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import Any, cast
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
-from noria.batch.folder import UnitFolder, file_errors
-from noria.batch.halt import Halt, When
+from noria.batch.folder import file_errors, hash_files
+from noria.batch.halt import Halt
 from noria.batch.job.batch_job import BatchJob
-from noria.batch.native.detached import (
-    DetachedCommandExecutor,
-    DetachedRun,
-    Detachment,
-    RunTerms,
-    forget_run,
-    has_prepaid,
-    unfinished_run,
-)
+from noria.batch.native.command import NativeCommand
+from noria.batch.native.detached import read_run
 from noria.batch.native.lines import Line
 from noria.batch.native.map import IN_FLIGHT_MAX, CommandMap
-from noria.batch.native.observed import ObservedLines
-from noria.batch.native.record import NAME, Ending, RunRecord, opened_record, saw_project
-from noria.client.dispatch.options import (
-    ExecutorKind,
-    options_of,
-)
-from noria.client.files.errors import FileNotSent
-from noria.client.files.hub.cache import is_model
-from noria.client.files.inputs.hidden import is_hidden_entry
-from noria.client.files.places import versions_in
-from noria.client.files.turns import DETACHED
-from noria.jail.protocol.calls import FOLDER_BYTES_MAX
+from noria.batch.native.record import Ending
+from noria.batch.native.store import LineStore
+from noria.client.dispatch.options import ExecutorKind, options_of
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
 from noria.market.requester.inside import current_grant
-from noria.native.commands.packages import pinned_versions
-from noria.native.commands.variables import CommandVariables
-from noria.native.conda.lock_files import LockedEnvironment
-from noria.native.connections.option import owner_list
-from noria.native.dependencies.requirements import PackageResolver
 from noria.native.detached.option import detach_seconds
 from noria.native.executor import NativeExecutor
 from noria.native.job.installations import drop_line, lines_to
-from noria.native.limits import NativeCallOptions, limits_of
-from noria.native.project.choice import choose_project, continuing, may_see_project
-from noria.native.project.source import ProjectSource
-from noria.primitives.differences import Allowed
+from noria.native.limits import limits_of
 from noria.primitives.errors import BadArgument, InvalidOption, OperationError
 from noria.primitives.system import require_linux
 
-
-@dataclass(frozen=True)
-class NativeCommand:
-    """An installed command and its calls.
-
-    Attributes
-    ----------
-    template
-        The program and its arguments, in which a line replaces ``{}``.
-    lines
-        The calls, from `plan_lines`.
-    files
-        Files and folders that every call can open.
-    output_dir
-        Folder for the files that calls write. Only a run with such a folder resumes.
-    writes
-        Files and folders whose returned files keep their paths.
-    mirror
-        See `NativeExecutor`.
-    packages
-        The Python packages whose programs and modules the command gets.
-    conda
-        The conda environment whose programs the command gets.
-    variables
-        The variables of ``--env``.
-    labels
-        The labels that a miner's machine must have.
-    options
-        The limits, retries and destinations of each call.
-    is_local
-        Whether the calls run in this machine's jail, so that the job never begins.
-    halt
-        Whether and how the first failure ends the run.
-    detach
-        The time for which the calls go on without the command, such as ``"3d"``.
-    saw_project
-        Whether the output folder's calls have seen the project; None while it has none.
-    lacks_view
-        Whether the network has turned out to give no project view.
-    """
-
-    template: Sequence[str]
-    lines: Sequence[Line]
-    files: Sequence[str] = ()
-    output_dir: Path | None = None
-    writes: Sequence[str] = field(default=(), kw_only=True)
-    mirror: bool | None = field(default=None, kw_only=True)
-    packages: Sequence[str] = field(default=(), kw_only=True)
-    conda: LockedEnvironment = field(default_factory=LockedEnvironment, kw_only=True)
-    variables: CommandVariables = field(default_factory=CommandVariables, kw_only=True)
-    labels: Sequence[str] = field(default=(), kw_only=True)
-    options: NativeCallOptions = field(default_factory=NativeCallOptions)
-    is_local: bool = False
-    halt: When | None = field(default=None, kw_only=True)
-    detach: str | None = field(default=None, kw_only=True)
-    saw_project: bool | None = field(default=None, kw_only=True)
-    lacks_view: bool = field(default=False, kw_only=True)
-
-    @property
-    def connect(self) -> tuple[str, ...]:
-        """The destinations in their canonical form."""
-        return tuple(map(str, owner_list(self.options.connect).entries))
-
-    @property
-    def environment_id(self) -> str:
-        """What tells the results of another conda environment or other variables apart."""
-        return self.conda.digest + self.variables.digest
-
-    @cached_property
-    def sees_project(self) -> bool:
-        """Whether the calls may see the project. Their executor then takes the files as they are named."""
-        is_possible = self.saw_project is not False and not self.lacks_view
-        return is_possible and may_see_project(self.mirror, is_local=self.is_local)
-
-    @property
-    def keeps_attempts(self) -> bool:
-        """Whether each line has an `AttemptRecord` in the output folder."""
-        needs_record = self.options.retries or self.options.checkpoint or self.connect or self.sees_project
-        return self.output_dir is not None and bool(needs_record)
+if TYPE_CHECKING:
+    from noria.client.job.settings import JobThreadSettings
+    from noria.client.resume.run import ResumeSession
+    from noria.market.requester.verification.policy import VerificationPolicy
+    from noria.native.detached.thread import DetachedThread
+    from noria.native.native_calls import NativeCalls
 
 
 def run_lines(
@@ -163,30 +63,7 @@ def run_lines(
     NeedsLinux
         If the calls are local, on any other system.
     """
-    try:
-        _run_lines(job, _with_history(command), on_ending, on_finished)
-    except _ViewMissing:
-        _run_lines(job, replace(command, lacks_view=True), on_ending, on_finished)
-
-
-class _ViewMissing(OperationError):
-    """A command has expected the project view, but its network does not give it. No call has been ordered."""
-
-
-def _with_history(command: NativeCommand) -> NativeCommand:
-    """Return a command that knows whether the calls in its output folder have seen the project."""
-    if (folder := command.output_dir) is None:
-        return command
-    return replace(command, saw_project=saw_project(folder, is_prepaid=has_prepaid(folder)))
-
-
-def _run_lines(
-    job: BatchJob,
-    command: NativeCommand,
-    on_ending: Callable[[Line, Ending], None],
-    on_finished: Callable[[CommandMap], None],
-) -> None:
-    detachment = _detachment(job, command)
+    seconds = _detach_seconds(job, command)
     if command.is_local:
         require_linux("--native with --local")
     # A seed reaches only Python's generators.
@@ -195,186 +72,117 @@ def _run_lines(
         if job.options.get(name) is not None:
             raise BadArgument(f"{name} does not work with a native command: remove the option")
     output_dir = command.output_dir
-    is_resumable = output_dir is not None
-    if command.options.checkpoint and not (command.options.retries or is_resumable):
+    if command.options.checkpoint and not (command.options.retries or output_dir):
         raise BadArgument("no attempt would get the checkpoint: add --retries, or --output-dir to resume")
+    jobs = job.options.get("max_running")
+    halt = Halt(command.halt, jobs and jobs // _replicas(job, command))
     with file_errors(), ExitStack() as stack:
-        folder = unit_folder(job, command)
-        files_id = files_id_of(job, command, folder)
-        pins = pinned_versions(PackageResolver(command.packages)) if command.packages else ()
-        terms = None if detachment is None else _terms(command, folder, files_id, pins)
-        # This comes first, because opening the record adopts a changed command if no line has succeeded.
-        run = None if output_dir is None else unfinished_run(output_dir, terms)
-        place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
-        record = stack.enter_context(
-            open_run(
-                place,
-                command,
-                folder,
-                files_id,
-                pins,
-                command.environment_id,
-                is_prepaid=terms is not None,
-                may_miss=FileNotSent.__name__ in Allowed.of(job.options.get("allow")),
-            )
-        )
-        jobs = job.options.get("max_running")
-        halt = Halt(command.halt, jobs and jobs // _replicas(job, command))
-        earlier = None if run is None else run.first_attempts
-        calls = CommandMap(
-            command.template, command.lines, record, folder, on_ending, job.reporter, halt, earlier
-        )
-        if terms is None:
-            forget_run(place)
-        elif run is None:
-            attempts = {line.key: attempt for line, attempt in calls.due if attempt}
-            run = DetachedRun(terms, attempts, allow=tuple(sorted(Allowed.of(job.options.get("allow")))))
-            run.save(place)
-        calls.holds_back = run is not None and run.stage == "new"
-        is_begun = True
+        store = None if output_dir is None else stack.enter_context(LineStore(job, command, seconds))
+        calls = stack.enter_context(CommandMap(command, store, on_ending, job.reporter, halt))
         try:
-            calls.deliver_ready()
-            if calls.due:
-                with command_executor(job, command, folder, record, detachment) as executor:
-                    _run_due(calls, executor, command)
-            calls.finish(is_resumable=is_resumable)
-            if run is not None and (calls.is_complete or (calls.has_left and not calls.has_fatal_error)):
-                msgspec.structs.replace(run, stage="done" if calls.is_complete else "left").save(place)
-            calls.check(is_resumable=is_resumable)
+            _run_due(job, command, calls, store)
+            calls.finish()
+            run = read_run(output_dir) if output_dir and seconds else None
+            if output_dir and run and (calls.is_complete or (calls.has_left and not calls.has_fatal_error)):
+                msgspec.structs.replace(run, stage="done" if calls.is_complete else "left").save(output_dir)
+            calls.check()
         except KeyboardInterrupt:
-            again = "; run the same command again to resume" if is_resumable else ""
-            job.reporter.note(f"interrupted{again}")
+            job.reporter.note(f"interrupted{'; run the same command again to resume' if store else ''}")
             raise
         except BudgetSpent as error:
-            advice = "the same command resumes" if is_resumable else "only runs with --output-dir resume"
+            advice = "the same command resumes" if store else "only runs with --output-dir resume"
             option = "" if isinstance(error, TopUpRefused) else "set --budget; "
             raise OperationError(f"{error} ({option}{advice})") from error
-        except _ViewMissing:
-            is_begun = False
-            raise
         finally:
-            if is_begun:
-                calls.finish(is_resumable=is_resumable)
+            if calls.is_planned:
+                calls.finish()
                 on_finished(calls)
 
 
-def _run_due(calls: CommandMap, executor: NativeExecutor, command: NativeCommand) -> None:
-    is_resumable = command.output_dir is not None
-    run = partial(calls.run, executor, is_resumable=is_resumable, keeps_attempts=command.keeps_attempts)
-    if not isinstance(executor, DetachedCommandExecutor):
-        run()
-        return
-    # The miners must get all calls before the user can leave.
-    run(window=len(calls.due), can_leave=executor.can_leave if calls.holds_back else bool)
-    if calls.has_left:
-        executor.leave()
+def _run_due(job: BatchJob, command: NativeCommand, calls: CommandMap, store: LineStore | None) -> None:
+    if store is not None and store.may_be_complete():
+        store.open_alone()
+        if calls.plan(needs_all=True):
+            return
+    with command_executor(job, command, store) as executor:
+        calls.plan()
+        if store is None or not store.detach_seconds:
+            calls.run(executor)
+            return
+        run = read_run(store.output_dir)
+        calls.holds_back = run is not None and run.stage == "new"
+        # The miners must get all calls before the user can leave.
+        can_leave = executor.can_leave if calls.holds_back else bool
+        calls.run(executor, window=len(calls.due), can_leave=can_leave)
+        if calls.has_left:
+            executor.leave()
 
 
-def unit_folder(job: BatchJob, command: NativeCommand) -> UnitFolder:
-    """List and hash a command's files."""
-    if command.sees_project:
-        return UnitFolder()
-    folder = UnitFolder(
-        command.files,
-        command.output_dir,
-        writes=command.writes,
-        mirror=bool(command.mirror),
-        native_bytes=FOLDER_BYTES_MAX,
-        reporter=job.reporter,
-    )
-    if command.output_dir is not None:
-        folder.log_edits(command.output_dir / NAME / "edits")
-    return folder
+class CommandExecutor(NativeExecutor):
+    """The executor of ``noria job run``. Its option ``resume`` is a `LineStore`, if the run has one."""
 
+    def __init__(self, *, resume: LineStore | None, **options: Any) -> None:
+        self._store = resume
+        super().__init__(resume=resume, **options)
 
-def files_id_of(job: BatchJob, command: NativeCommand, folder: UnitFolder) -> bytes:
-    """Identify a command's files. With the view, leave out those that its calls' observations cover."""
-    if command.sees_project and command.output_dir is not None:
-        source = _source_of(command)
-        places = ((name, source.locate(Path(name).expanduser(), source.disk.roots)) for name in command.files)
-        others = [
-            name for name, path in places if is_model(name) or not path or source.standing(path) != "served"
-        ]
-        if any(not is_hidden_entry(name) for name in others):
-            folder = UnitFolder(others, mirror=True, native_bytes=FOLDER_BYTES_MAX, reporter=job.reporter)
-    return folder.inputs_id + folder.models_digest
+    @staticmethod
+    def _saw_project(resume: object) -> bool | None:
+        return resume.saw_project if isinstance(resume, LineStore) else None
 
+    @staticmethod
+    def _run_of(
+        resume: object, _changed: object, native: NativeCalls, policy: VerificationPolicy | None
+    ) -> ResumeSession | None:
+        return resume.open_for(native, policy) if isinstance(resume, LineStore) else None
 
-def _source_of(command: NativeCommand) -> ProjectSource:
-    source = choose_project(command.mirror).source
-    assert source is not None
-    for name in command.files:
-        source.admit(Path(name).expanduser())
-    return source
+    def _detached_thread(
+        self, settings: JobThreadSettings, run: ResumeSession | None, seconds: float, connect: tuple[str, ...]
+    ) -> DetachedThread | None:
+        store = self._store
+        if store is None or run is None or not store.detach_seconds:
+            return None
+        from noria.native.detached.thread import DetachedThread
 
+        thread = DetachedThread(
+            replace(settings, may_lower_budget=False),
+            store,
+            store.detach_seconds,
+            collects=store.collects,
+            locks_budget=not settings.has_default_budget,
+            connect=connect,
+            output_dir=store.output_dir,
+        )
+        run.withdraw = thread.withdraw
+        return thread
 
-@contextmanager
-def open_run(
-    place: Path,
-    command: NativeCommand,
-    folder: UnitFolder,
-    files_id: bytes,
-    pins: tuple[str, ...],
-    conda: str,
-    *,
-    is_prepaid: bool,
-    collects: bool = False,
-    may_miss: bool = False,
-) -> Iterator[RunRecord]:
-    """Lock a command's record, and give the calls the folders that they had in earlier runs."""
-    mirrored = str(Path.cwd()) if command.mirror else ""
-    has_view = command.sees_project and command.output_dir is not None
-    terms = command.template, files_id, command.connect, mirrored, pins, conda
-    with opened_record(place, *terms, has_view=has_view) as record, ExitStack() as stack:
-        if has_view:
-            lines = ObservedLines(
-                place, _source_of(command), is_prepaid=is_prepaid, collects=collects, may_miss=may_miss
-            )
-            record.project = stack.enter_context(closing(lines))
-        if folder.places is not None:
-            folder.give_folders(record.steady_folders(folder.places.folders()))
-        yield record
+    def can_leave(self) -> bool:
+        """Return whether the miners have calls, and need this process no more."""
+        held = self.stats().detached
+        return held is not None and held.can_leave and held.calls > 0
 
 
 @contextmanager
 def command_executor(
-    job: BatchJob,
-    command: NativeCommand,
-    folder: UnitFolder,
-    record: RunRecord,
-    detachment: Detachment | None,
-) -> Iterator[NativeExecutor]:
-    """Begin the job, and give its executor the command's files."""
-
-    def connect() -> NativeExecutor:
-        with continuing(command.saw_project):
-            executor = _connect(job, command, detachment)
-        problem = executor._project_problem
-        if command.output_dir is None or (record.project is None) == bool(problem):
-            return executor
-        executor.shutdown()
-        if not problem:
-            raise OperationError("the machines that can show calls your project have just changed: try again")
-        if command.saw_project:
-            raise OperationError(f"the calls in {command.output_dir} have seen the project, but {problem}")
-        raise _ViewMissing(problem)
-
-    with job.executor(connect, folder) as executor:
-        executor._serve_command_line()
-        executor._use_zone(record.zone)
-        executor._use_details(folder.details)
-        if folder.line is not None:
-            if detachment is not None:
-                folder.line.refusal = DETACHED
-            executor._use_line(folder.line)
-        yield executor
+    job: BatchJob, command: NativeCommand, store: LineStore | None
+) -> Iterator[CommandExecutor]:
+    """Connect an executor whose calls get the command's files. Its job opens with the first of them."""
+    with job.executor(partial(_connect, job, command, store)) as executor:
+        backend = executor._backend
+        backend.is_command_line = True
+        files = backend.native.files
+        if store is not None:
+            backend.zone = store.zone
+            store.save_through(backend)
+        elif files.project is None and (unit := hash_files(files, job.reporter)).source is not None:
+            files.fix(unit.source, details=unit.details)
+        yield cast("CommandExecutor", executor)
 
 
-def _detachment(job: BatchJob, command: NativeCommand) -> Detachment | None:
-    """Return how a command detaches, if it does, or raise `BadArgument`."""
+def _detach_seconds(job: BatchJob, command: NativeCommand) -> float:
+    """Return the time for which a command detaches, or 0 if it does not, or raise `BadArgument`."""
     # The end of a submitted script closes its jobs, so its commands wait for their results.
     if command.detach is None or current_grant() is not None:
-        return None
+        return 0
     if command.output_dir is None:
         raise BadArgument("--detach needs a folder for its orders and results: add --output-dir FOLDER")
     conflicts = {
@@ -390,48 +198,24 @@ def _detachment(job: BatchJob, command: NativeCommand) -> Detachment | None:
             raise BadArgument(f"{option} {reason}: remove it, or remove --detach")
     try:
         limit = limits_of(None, None, command.options.time_limit).seconds
-        seconds = detach_seconds(command.detach, command.output_dir, limit, None, None)
+        return detach_seconds(command.detach, command.output_dir, limit, None, None)
     except InvalidOption as error:
         raise BadArgument(error.for_flag().replace("time_limit", "--time-limit")) from None
-    return Detachment(command.output_dir, seconds)
-
-
-def _terms(command: NativeCommand, folder: UnitFolder, files_id: bytes, pins: tuple[str, ...]) -> RunTerms:
-    """Return the terms of a detached command, or raise `BadArgument` if its lines may have to take turns."""
-    if len(command.lines) > 1 and folder.places is not None and folder.inputs is not None:
-        for name in filter(folder.places.covers, versions_in(folder.inputs.folder)):
-            raise BadArgument(
-                f"--writes lets each line edit {name!r} of --files, so this command would have to run the "
-                "lines in turn: keep --writes and --files apart, or remove --detach"
-            )
-    return RunTerms(
-        os.fsencode(Path.cwd()),
-        tuple(command.template),
-        tuple(command.lines),
-        tuple(command.files),
-        files_id,
-        tuple(command.writes),
-        bool(command.mirror),
-        pins,
-        tuple(command.labels),
-        cast("dict[str, Any]", command.options.keywords()),
-        command.environment_id,
-    )
 
 
 def _replicas(job: BatchJob, command: NativeCommand) -> int:
     return 1 if command.is_local else job.options.get("replicas") or 1
 
 
-def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | None) -> NativeExecutor:
+def _connect(job: BatchJob, command: NativeCommand, store: LineStore | None) -> NativeExecutor:
     # Without a limit, a job orders short calls ahead. A halt could then not tell which of them have begun.
     least_limit = IN_FLIGHT_MAX * _replicas(job, command) if command.halt else None
     of_calls: dict[str, Any] = {
         **command.options.keywords(),
-        "files": list(filter(is_model, command.files)) or None,
+        "files": command.files or None,
         "output": command.output_dir,
-        # The places follow, once they know the files of the lines that earlier runs have finished.
-        "writes": [] if command.writes else None,
+        "resume": store,
+        "writes": command.writes or None,
         "mirror": command.mirror,
         "packages": command.packages,
         "conda": command.conda,
@@ -440,19 +224,17 @@ def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | Non
         "max_running": job.options.get("max_running") or least_limit,
         "join": not command.halt,
         "allow": job.options.get("allow", ()),
+        "join": not command.halt,
         "progress": False,
         "logs": job.options.get("logs", False),
     }
-    if command.sees_project:
-        of_calls |= {"files": command.files or None, "writes": command.writes or None}
     if command.is_local:
         if of_calls["gpu_price"] is None:
             del of_calls["gpu_price"]  # The local executor refuses this keyword, whatever its value.
-        return NativeExecutor.local(**of_calls)
+        return CommandExecutor.local(**of_calls)
     options = job.options
-    make = NativeExecutor if detachment is None else partial(DetachedCommandExecutor, detachment)
     with lines_to(drop_line if job.reporter.shows_progress else job.reporter.note):
-        return make(
+        return CommandExecutor(
             budget=job.budget,
             node=options.get("node"),
             replicas=options.get("replicas"),

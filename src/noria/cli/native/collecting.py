@@ -44,4 +44,4 @@ def collect_command(output_dir: Path, fetch: Callable[..., CollectSummary], *, a
         if found is not None and found.remaining:
             remedy = f"`noria job collect {shlex.quote(str(output_dir))} --wait` waits for them"
         raise OperationError(f"no output yet, because of {count_of(calls.unfinished, 'open line')}: {remedy}")
-    calls.check(is_resumable=True)
+    calls.check()

@@ -13,10 +13,11 @@ from typing import Final
 
 from noria.batch.folder import with_writes_flags
 from noria.batch.halt import When
+from noria.batch.native.command import NativeCommand
 from noria.batch.native.lines import Line, plan_lines
 from noria.batch.native.map import CommandMap
 from noria.batch.native.record import NAME, Ending
-from noria.batch.native.running import NativeCommand, run_lines
+from noria.batch.native.running import run_lines
 from noria.batch.program import output_fields
 from noria.cli.job.files import Files
 from noria.cli.job.running import advise_saving, print_costs, terminal_job
@@ -99,10 +100,10 @@ def run_command(
     def summarise(calls: CommandMap) -> None:
         if not has_input and _has_unread_input():
             show_warning(NO_INPUT)
-        if job.handle is not None:
+        if job.handle is not None and calls.has_ordered:
             note(str(calls))
             print_costs(job.handle.view(), as_json=as_json)
-        elif is_local or not calls.due:
+        elif is_local or not calls.unfinished:
             note(f"{calls}; nothing was spent, and the results are not verified")
 
     run_lines(job, command, ending_printer(as_json=as_json, with_log=not options.get("logs")), summarise)

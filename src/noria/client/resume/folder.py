@@ -81,6 +81,10 @@ class ResumeFolder:
         self.database.query("insert or ignore into facts values (?, ?)", name, first)
         return bytes(self.database.query("select cast(value as blob) from facts where name = ?", name)[0][0])
 
+    def attempts(self, seed: bytes) -> Path:
+        """Return the folder for the failed attempts of a native unit."""
+        return self.private / "attempts" / seed.hex()
+
     def flush(self) -> None:
         """Let all commits so far survive a power cut, and run the callbacks that wait for this."""
         with self._flushing:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from noria.client.files.output import Content
 from noria.client.files.report import FileReport
@@ -38,7 +38,10 @@ class ResultRecord:
     is_unchanged
         Says whether these still have the calls' keys and fingerprints.
     seed
-        The seed from which a native unit's nonces are derived; empty in the sandbox.
+        The seed from which a native unit's nonces are derived; empty in the sandbox. Unless it is given, it
+        follows from the folder and the calls.
+    on_stale
+        What a native unit does with an earlier order's result if the project has changed since.
     problem
         Why the result must not be saved; empty if it may.
     """
@@ -51,6 +54,7 @@ class ResultRecord:
     is_unchanged: Callable[[], bool] | None = None
     symbols: SymbolTable = field(init=False)
     seed: bytes = b""
+    on_stale: Literal["repeat", "refuse", "accept"] = "repeat"
     problem: str = ""
     _files: dict[str, bytes] = field(default_factory=dict)
 
@@ -84,7 +88,16 @@ class ResultRecord:
         inputs = self.calls[0].inputs
         digests = self._files
         turn = files.turn
-        if place is None or edits is None or inputs is None or files.source is None:
+        if place is None or files.source is None or self.run.sees_project:
+            return
+
+        def name_and_place(placed: Mapping[str, Content], report: FileReport) -> None:
+            digests.update(dict.fromkeys(placed, b""))
+            place(placed, report)
+
+        if edits is None or inputs is None:
+            # ``noria job run`` logs the edits of its lines itself.
+            files.place = name_and_place
             return
 
         def note_and_place(placed: Mapping[str, Content], report: FileReport) -> None:
@@ -120,7 +133,8 @@ class ResultRecord:
         run.tables.add_symbols(digest, self.symbols)
         calls = [call.key + call.fingerprint.digest for call in self.calls]
         checked = run.checks.of(result)
-        finished = SavedUnitResult(calls, self.shape, digest, self._files, checked, StoredResult.of(result))
+        stored = StoredResult.of(result)
+        finished = SavedUnitResult(calls, self.shape, digest, self._files, checked, stored, str(result.cost))
         run.tables.finish(returned, self.seed, finished)
         run.report.add(SAVED, len(returned))
         if run.outputs is not None:

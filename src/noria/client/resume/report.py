@@ -19,10 +19,12 @@ UNSAVED: Final = "{{count}} could not be saved because of {}"
 class ReuseReport:
     """The closing line that says how many results were reused, saved or computed again, and why.
 
-    It keeps one count for each sentence of that line. Thread-safe.
+    It keeps one count for each sentence of that line. A command with its own summary unsets `has_line`.
+    Thread-safe.
     """
 
     def __init__(self, folder: str) -> None:
+        self.has_line = True
         self._folder = folder
         self._owner = os.getpid()
         self._lock = threading.Lock()
@@ -56,5 +58,5 @@ class ReuseReport:
             sentence.format(count=f"{count:,} result{'' if count == 1 else 's'}", folder=self._folder)
             for sentence, count in ({REUSED: 0} | counts).items()
         ]
-        if counts:
+        if counts and self.has_line:
             tell("; ".join(sentences))

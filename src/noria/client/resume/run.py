@@ -13,7 +13,6 @@ import weakref
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
@@ -243,10 +242,6 @@ class ResumeSession:
         self._refusals[call.function] = message
         return RunChanged(message)
 
-    def place(self, seed: bytes) -> Path:
-        """Return the folder for the failed attempts of a native unit."""
-        return self.folder.private / "attempts" / seed.hex()
-
     def interrupt(self) -> None:
         """Note that running calls and audits are stopped, and let no result wait for room on the disk."""
         self._is_interrupted = True
@@ -307,7 +302,7 @@ class ResumeSession:
 
         A call that has only failed has none of these, so its function may be corrected without `RunChanged`.
         """
-        return row.is_paid or any(self.place(row.seed).glob("checkpoint-*"))
+        return row.is_paid or any(self.folder.attempts(row.seed).glob("checkpoint-*"))
 
     def _change(self, name: str, function: bytes, fingerprint: Fingerprint, former: bytes) -> str:
         changes = fingerprint.changes(self.tables.fingerprint(former)) or ["the code between two attempts"]

@@ -111,6 +111,8 @@ class SavedUnitResult(msgspec.Struct, frozen=True, array_like=True):
         The digest of its `SymbolTable`, which the table ``shared`` holds.
     files
         The digests of its files, by the names that it gave them. They are empty if it had no ``output``.
+    cost
+        Its price in wei. The receipts of a joined command give that of the whole shared unit.
     """
 
     calls: list[bytes]
@@ -119,6 +121,7 @@ class SavedUnitResult(msgspec.Struct, frozen=True, array_like=True):
     files: dict[str, bytes]
     checked: VerificationRecord
     result: StoredResult
+    cost: str | None = None
 
 
 class ResumeTables:
@@ -217,14 +220,7 @@ class ResumeTables:
 
     def finish(self, calls: Sequence[KeyedCall], seed: bytes, finished: SavedUnitResult) -> None:
         """Store a unit as the result of these calls."""
-        rows = [(call.key, call.fingerprint.digest, call.function, at) for at, call in enumerate(calls)]
-        begun = [(call.key, seed) for call in calls if seed]
-        self.write(
-            ("delete from calls where key = ? and seed = ?", begun),
-            ("insert into results (finished) values (?)", [(pack(finished),)]),
-            ("replace into calls values (?, ?, ?, (select max(id) from results), ?, x'', 1)", rows),
-            _sharing({call.fingerprint for call in calls}),
-        )
+        self.write(*finishing(calls, seed, finished))
 
     def write(self, *changes: Change) -> None:
         """Commit changes together, `with_room`, and ask for a flush."""
@@ -261,6 +257,17 @@ class ResumeTables:
 def call_key(call: bytes, count: int) -> bytes:
     """Return the key of a call with this digest, which has now come `count` times."""
     return blake3(b"%b %d" % (call, count))
+
+
+def finishing(calls: Sequence[KeyedCall], seed: bytes, finished: SavedUnitResult) -> list[Change]:
+    """Return the changes that store a unit as the result of these calls."""
+    rows = [(call.key, call.fingerprint.digest, call.function, at) for at, call in enumerate(calls)]
+    return [
+        ("delete from calls where key = ? and seed = ?", [(call.key, seed) for call in calls if seed]),
+        ("insert into results (finished) values (?)", [(pack(finished),)]),
+        ("replace into calls values (?, ?, ?, (select max(id) from results), ?, x'', 1)", rows),
+        _sharing({call.fingerprint for call in calls}),
+    ]
 
 
 def _sharing(fingerprints: set[Fingerprint]) -> Change:

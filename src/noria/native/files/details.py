@@ -7,20 +7,16 @@ earlier ones if a miner has kept it with them. Otherwise it has the present ones
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cache, lru_cache
-from pathlib import Path
+from functools import lru_cache
 from typing import Final
 
-from noria.account.providers.saved_network import network_file
 from noria.client.files.inputs.details import with_details
 from noria.jail.protocol.calls import FOLDER_BYTES_MAX
-from noria.primitives.disk.files import write_atomically
 from noria.primitives.voice import warn
-from noria.work.files.manifest import Folder, FolderId, InvalidFolder
+from noria.work.files.manifest import Folder, InvalidFolder
 from noria.work.files.source import FolderSource
 
 EARLIER_MAX: Final = 64
@@ -67,27 +63,3 @@ def _with_each(folder: Folder, earlier: tuple[bytes, ...]) -> list[FolderSource]
         with suppress(InvalidFolder):
             sources.append(with_details(FolderSource(folder, {}), details, FOLDER_BYTES_MAX))
     return sources
-
-
-@lru_cache(4)
-def note_in_state(files: FolderId, details: bytes) -> list[bytes]:
-    """Note the details of a command that has a nonce but no resume folder, and return the earlier ones.
-
-    They lie in the user's state folder, one in each line. A failure of that disk must not stop the command.
-    """
-    path = network_file().with_name("details") / files.hex()
-    earlier: list[bytes] = []
-    with suppress(OSError):
-        earlier = [line for line in path.read_bytes().splitlines() if line != details][-EARLIER_MAX:]
-    with suppress(OSError):
-        path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        write_atomically(path, b"\n".join([*earlier, details]), sync="nothing", mode=0o600, shared=True)
-        _remove_expired(path.parent)
-    return earlier
-
-
-@cache
-def _remove_expired(folder: Path) -> None:
-    for path in folder.iterdir():
-        if time.time() - path.stat().st_mtime > KEPT_SECONDS:
-            path.unlink()

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from noria.account.providers.project_consent import consent_of, has_any_consent
+from noria.account.providers.project_consent import consent_of
 from noria.client.files.inputs.trees import is_hidden
 from noria.client.files.inputs.withheld import IGNORE_FILE, find_root
-from noria.jail.project.mounting import project_problem
 from noria.jail.protocol.calls import Call, is_plain_path
 from noria.market.requester.inside import current_grant
 from noria.native.project.source import ProjectSource
@@ -36,7 +32,6 @@ UNSERVED: Final = (
     f"{IGNORE_FILE}: work in another folder"
 )
 OLD_FOLDER: Final = "this run's folder has results of calls that saw no project: use a new one"
-_SAW_PROJECT: Final[ContextVar[bool | None]] = ContextVar("saw_project", default=None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,23 +79,6 @@ class ProjectChoice:
 NO_PROJECT: Final = ProjectChoice(is_chosen=True)
 
 
-@contextmanager
-def continuing(saw_project: bool | None) -> Iterator[None]:
-    """Give `choose_project` its argument for the executors that are made meanwhile."""
-    token = _SAW_PROJECT.set(saw_project)
-    try:
-        yield
-    finally:
-        _SAW_PROJECT.reset(token)
-
-
-def may_see_project(mirror: bool | None, *, is_local: bool) -> bool:
-    """Return whether a new executor would probably have the view, without making one."""
-    if choose_project(mirror).source is None:
-        return False
-    return not project_problem() if is_local else current_grant() is not None or has_any_consent()
-
-
 def choose_project(mirror: bool | None, saw_project: bool | None = None) -> ProjectChoice:
     """Find the current folder's project, unless the options or the folder rule the view out.
 
@@ -112,7 +90,6 @@ def choose_project(mirror: bool | None, saw_project: bool | None = None) -> Proj
     if mirror is False or os.environ.get(VARIABLE) == "off":
         switch = "mirror=False" if mirror is False else f"{VARIABLE}=off"
         return ProjectChoice(problem=f"{switch} hides your project from calls: remove it", is_chosen=True)
-    saw_project = saw_project if _SAW_PROJECT.get() is None else _SAW_PROJECT.get()
     if saw_project is False:
         return ProjectChoice(problem=OLD_FOLDER)
     return replace(_find_project(), is_needed=bool(saw_project))

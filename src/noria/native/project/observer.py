@@ -69,10 +69,9 @@ class CallObserver:
         The name of its last attempt's observation.
     stale
         A name that has changed since an earlier run ordered that attempt; empty if it may be taken.
-    refuses_stale
-        Whether such an attempt ends the call, and stays where it is. Otherwise the call runs again.
-    accepts_stale
-        Whether the user has asked for the result of the earlier order.
+    on_stale
+        ``repeat`` runs the call again after such an attempt, and ``refuse`` ends it, and leaves the attempt
+        where it is. With ``accept``, the user has asked for the result of the earlier order.
     """
 
     def __init__(
@@ -88,7 +87,8 @@ class CallObserver:
         self.result = b""
         self.stale = ""
         self.sent = EMPTY_FOLDER
-        self.has_checkpoint = self.refuses_stale = self.accepts_stale = False
+        self.has_checkpoint = False
+        self.on_stale = "repeat"
         self._history = history
         self._call = call
         self.began = began
@@ -120,13 +120,13 @@ class CallObserver:
             self.result = result_name(result)
             self._changes = self._changed_names(report.changes)
             self._found = found = self._observed(report, sent, is_replicated=len(result.replicas) > 1)
-            self.stale = "" if self.accepts_stale else self._stale_name(report, sent)
+            self.stale = "" if self.on_stale == "accept" else self._stale_name(report, sent)
             self._ordered_at = None
             # What a failed attempt has seen counts for the result of those that continue its work.
             history.write(
                 self._row("checkpoint" if has_failed and self.has_checkpoint and not self.stale else "")
             )
-            if self.stale and not self.refuses_stale and history.told.claim(STALE):
+            if self.stale and self.on_stale == "repeat" and history.told.claim(STALE):
                 tell(STALE.format(self.stale))
             if has_failed or self.stale:
                 return report

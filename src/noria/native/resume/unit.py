@@ -72,6 +72,7 @@ class ResumedUnit:
         # A prepaid result may answer an earlier run's input, which numbered its classes differently.
         self._reader = record.reader if self.is_prepaid else None
         self._values = record.values if self.is_prepaid else ()
+        self._is_command = sent is None
         record.describe(sent)
         begun = list(map(self._as_begun, record.calls))
         self._is_kept = any(old is not new for old, new in zip(begun, record.calls, strict=True))
@@ -79,7 +80,7 @@ class ResumedUnit:
         work = b"".join(call.key + call.fingerprint.digest for call in begun)
         # The seed is the first attempt's nonce, and names the folder of the attempts. Stored folders and
         # miners' kept results depend on these exact bytes.
-        seed: bytes = blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
+        seed: bytes = record.seed or blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
         began = record.calls[0].began
         if history is not None:
             seed = history.seed_for(seed, began, is_prepaid=self.is_prepaid)
@@ -95,9 +96,9 @@ class ResumedUnit:
         if history is not None:
             key, version = begun[0].key, begun[0].fingerprint.digest
             inherits = has_state or (sent is not None and keeps_state(sent.needed))
-            self.attempts.observer = CallObserver(
-                history, record.seed, key, version, began, inherits=inherits
-            )
+            observer = CallObserver(history, record.seed, key, version, began, inherits=inherits)
+            observer.on_stale = record.on_stale
+            self.attempts.observer = observer
         self._take_over_prepayments()
         self._has_other_files = False
         self._has_stored_pickles = False
@@ -138,12 +139,12 @@ class ResumedUnit:
     def note_order(self, unit: WorkUnit) -> None:
         """Prepare for the result of an attempt, which a later run may get."""
         self._run.open_units.add(self)
-        if self.is_prepaid:
+        if self.is_prepaid and not self._is_command:
             self._run.tables.add_symbols(unit.input_id, self._record.symbols)
 
     def decode(self, result: VerifiedResult, usual: Callable[[], T]) -> T:
         """Return a result's value or raise its exception: as `usual`, unless its input was another."""
-        if self._reader is None:
+        if self._reader is None or self._is_command:
             return usual()
         symbols = self._run.tables.symbols(result.input_id)
         if symbols is None:
@@ -221,7 +222,7 @@ class ResumedUnit:
         return run.changed == "keep"
 
     def _attempts(self, seed: bytes) -> AttemptRecord:
-        return AttemptRecord(self._run.place(seed), seed)
+        return AttemptRecord(self._run.folder.attempts(seed), seed)
 
     def _take_over_prepayments(self) -> None:
         """Refuse to pay again for calls that are prepaid in other units, unless the user asks for it."""

@@ -5,8 +5,6 @@ import os
 import pytest
 
 from noria import LocalExecutor, NativeExecutor
-from noria.batch.native.lines import Line
-from noria.batch.native.record import Ending, opened_record
 from noria.client.resume.identity.fingerprint import ENV, Fingerprint, digest_of
 from noria.functions.preludes.call_setup import call_setup
 from noria.jail.protocol.calls import Call, pack_header
@@ -17,6 +15,7 @@ from noria.native.identity.calls import NativeIdentities
 from noria.native.image.origins import ModuleTransferPolicy
 from noria.native.limits import NativeCallOptions
 from noria.primitives.errors import BadArgument, InvalidOption
+from tests.cli.native.folders import add_ending, opened
 
 VALUE = "value-of-the-secret"
 
@@ -122,10 +121,10 @@ def test_no_repr_shows_a_secret():
 
 
 def test_an_output_folder_keeps_the_results_of_one_list(tmp_path):
-    with opened_record(tmp_path, ["true"], b"", ("a.noria.test:443",)) as record:
-        record.write(Line(), Ending(0, None, ""))
+    with opened("true", folder=tmp_path / "out", options=NativeCallOptions(connect=("a.noria.test",))):
+        add_ending(tmp_path / "out")
     with pytest.raises(BadArgument, match=r"from --connect a\.noria\.test:443"):
-        opened_record(tmp_path, ["true"], b"").__enter__()
+        opened("true", folder=tmp_path / "out").__enter__()
 
 
 @pytest.mark.parametrize(
