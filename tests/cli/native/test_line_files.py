@@ -17,9 +17,10 @@ from noria.batch.native.store import LineStore
 from noria.jail.project.mounting import project_problem
 from noria.native.detached.book import OrderBook
 from tests.cli.command import noria, noria_here
+from tests.conftest import REPOSITORY
 from tests.native.jails import require_jail
 
-ARCHIVE = Path(__file__).with_name("archives") / "line-files.tar.xz"
+ARCHIVE = REPOSITORY / "tests/compatibility/archives/line-files.tar.xz"
 """Projects after one run. Each has its lines' shell code in ``code``, and their output in ``printed``."""
 RUN = ("job", "run", "--native", "--memory", "256MiB", "--map", "lines", "--output-dir", "out")
 
