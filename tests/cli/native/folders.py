@@ -17,7 +17,7 @@ from noria.client.resume.folder import NAME as RESUME
 
 @contextmanager
 def opened(*template: str, folder: str | Path = "out", **options: object) -> Iterator[LineStore]:
-    command = NativeCommand(template, [Line()], output_dir=Path(folder), mirror=False, **options)
+    command = NativeCommand(template, [Line()], output_dir=Path(folder), **{"mirror": False} | options)
     with LineStore(BatchJob(None, {}), command) as store:
         store.open_alone()
         yield store

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from noria import FileNotWritten, NativeExecutor
-from noria.batch.folder import UnitFolder
 from noria.client.files.delivery.differences import PROTECTED, UNSAFE
 from noria.client.files.executor_files import ExecutorFiles
+from tests.cli.native.folders import opened
 from tests.client.files.differential import named
 from tests.client.files.forged import answer, deliver, executor_files, line, state
 from tests.native.jails import require_jail
@@ -53,8 +53,8 @@ def test_no_report_changes_a_protected_path(action, monkeypatch, project):
 
 def test_a_command_protects_its_own_files():
     create("job.txt")
-    folder = UnitFolder(["data"], Path("out"), Path("log"), writes=["."])
-    assert list(folder.places.saved(["out/a", "log", "job.txt"])) == ["job.txt"]
+    with opened("true", files=["data"], writes=["."], mirror=True) as store:
+        assert list(store._places.saved(["out/a", "job.txt"])) == ["job.txt"]
 
 
 def test_only_a_copy_of_sent_code_keeps_its_name_and_not_where_it_could_shadow_a_module(monkeypatch, capsys):
