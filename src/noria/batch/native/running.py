@@ -224,7 +224,6 @@ def _connect(job: BatchJob, command: NativeCommand, store: LineStore | None) -> 
         "max_running": job.options.get("max_running") or least_limit,
         "join": not command.halt,
         "allow": job.options.get("allow", ()),
-        "join": not command.halt,
         "progress": False,
         "logs": job.options.get("logs", False),
     }
