@@ -108,7 +108,7 @@ def test_an_outsider_reads_only_the_ledger(computer):  # noqa: F811
     calls += [("jobs_call", 1, rpc(web, "jobs_calls", 1)["calls"][0]["key"]), ("group_activity",)]
     (person,) = rpc(web, "group_find", "Marked-Person")
     assert person == rpc(web, "jobs_show", 1)["requester"]
-    assert rpc(web, "group_find", rpc(web, "group_activity")[0]["name"]) == [miner]
+    assert [each.lower() for each in rpc(web, "group_find", "marked-machine")] == [miner]
     shown = everything(web, calls, urlsplit(web).path.rstrip("/"))
     assert spelled_in(shown, [*SECRETS, "marked-label"]) == [*SECRETS, "marked-label"]
     assert "marked-" not in everything(web, calls, is_outsider=False)

@@ -25,6 +25,7 @@ from noria.market.requester.errors import CallCancelled, plain_text
 from noria.market.requester.inside import current_grant
 from noria.market.requester.job_summary import ending_of
 from noria.market.requester.journal import LOG_BYTES_MAX, opened
+from noria.market.requester.unit_listing import raised_in
 from noria.market.requester.units import WorkUnit
 from noria.primitives.errors import BadArgument
 from noria.primitives.times import format_duration
@@ -105,6 +106,14 @@ class CallRecorder:
         # The error's class may be the user's.
         with suppress(Exception):
             ending += f": {plain_text(str(error))}" if ending and not self._is_secret else ""
+        traceback = ""
+        # The futures of `noria job run` return a failure as their value.
+        if error is None and result is not None and result.status:
+            ending = ending_of(result)
+        elif error is None and result is not None and (raised := raised_in(result)):
+            ending, traceback = f"{raised[0]}: {plain_text(raised[1])}", raised[2]
+        elif error is not None and isinstance(error.__cause__, RemoteTraceback):
+            traceback = error.__cause__.text
         with self._lock:
             row = self._open.pop(future.row_id)[0]
             self._running.pop(row.id, None)
@@ -125,7 +134,7 @@ class CallRecorder:
                 self._returned += 1
                 self._patience = max(self._patience, 2 * (row.seconds or 0))
             row.began = None
-            row.log = "" if self._is_secret else _log_of(future, error)
+            row.log = "" if self._is_secret else _log_of(future, traceback)
             self._changed.append(row)
 
     def follow(self, running: Iterable[tuple[Address, WorkUnit]]) -> None:
@@ -153,7 +162,7 @@ class CallRecorder:
         if (log := future.live_log) is not None and now >= self._running.get(row.id, 0):
             pause = LOG_PAUSE_SHARE * (now - row.began)
             self._running[row.id] = now + (pause if self._is_submitted else min(pause, LOG_PAUSE_SECONDS_MAX))
-            row.log = _log_of(future, None)
+            row.log = _log_of(future)
             if row.first < row.last and (position := log.long_call()) is not None:
                 future._keep_calls(slice(position, position + 1))
         self._running.setdefault(row.id, now)
@@ -218,9 +227,9 @@ class CallRecorder:
         return "\n".join(["still waiting for calls that take far longer than the others:", *lines])
 
 
-def _log_of(future: AnyNetworkFuture, error: BaseException | None) -> str:
+def _log_of(future: AnyNetworkFuture, traceback: str = "") -> str:
     """Return what a call has printed, and its traceback if it has raised."""
     log = future.log if future.settled or future.live_log else ""
-    if error is not None and isinstance(error.__cause__, RemoteTraceback):
-        log = "\n".join(filter(None, (log.removesuffix("\n"), error.__cause__.text)))
+    if traceback:
+        log = "\n".join(filter(None, (log.removesuffix("\n"), traceback)))
     return log and clip(log.encode(), LOG_BYTES_MAX).decode(errors="replace")

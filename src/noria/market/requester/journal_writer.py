@@ -10,7 +10,6 @@ from typing import Final
 
 import msgspec
 
-from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_summary import TEXT_MAX, JobSummary
 from noria.market.requester.journal import (
@@ -23,12 +22,11 @@ from noria.market.requester.journal import (
 from noria.market.requester.journal_rows import StoredBan
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import JobView
-from noria.market.requester.unit_listing import NotedResult, UnitListing, exception_of, noted
+from noria.market.requester.unit_listing import NotedResult, UnitListing, noted, raised_in
 from noria.market.requester.verification.evidence import Evidence
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Address
 from noria.primitives.voice import LOGGER, Once
-from noria.work.files.output import stdout_of
 from noria.work.units.logs import clip
 from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
@@ -150,9 +148,7 @@ class JournalWriter:
         if label != result.label:
             result = replace(result, label=label)
         self._receipts.extend((signed, log) for signed in result.replicas)
-        is_framed = result.folder is not None or result.program == NATIVE_PROGRAM
-        output = stdout_of(result.output) if is_framed else result.output
-        if (raised := exception_of(output)) is not None:
+        if (raised := raised_in(result)) is not None:
             # A miner could fill a long text with placeholders, so only the stored part gets real names.
             texts = (clip(text.encode(), LOG_BYTES_MAX).decode(errors="replace") for text in raised[1:])
             message, shown = (self.restore(text).encode(errors="replace").decode() for text in texts)

@@ -12,12 +12,14 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.job_summary import FAILURES_MAX, JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, connect, journal_failure
 from noria.market.requester.journal_rows import first_series
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import transaction
 from noria.work.errors import MalformedResult
+from noria.work.files.output import stdout_of
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.reports import split_prints, split_report
@@ -58,6 +60,12 @@ def noted(
     rank = (_OTHER_RANKS if failure is None else failure * GROUP_RANKS) + number
     miners = b"".join(receipt.miner for receipt in receipts)
     return NotedResult(rank, k, position, result.label, miners, str(result.cost), result.is_counted)
+
+
+def raised_in(result: VerifiedResult) -> tuple[str, str, str] | None:
+    """Return the `exception_of` a result, whose output may have files around it."""
+    is_framed = result.folder is not None or result.program == NATIVE_PROGRAM
+    return exception_of(stdout_of(result.output) if is_framed else result.output)
 
 
 def exception_of(output: bytes) -> tuple[str, str, str] | None:
