@@ -198,6 +198,7 @@ async def test_a_scripts_rows_arrive_in_pieces_and_a_new_start_drops_the_unfinis
         await fetch_calls(SimpleNamespace(ask=ask, state=state), journal, journal.find(12))
         return [(row.first, row.state) for row in read_calls(journal, journal.find(12)).rows]
 
+    write_calls(journal.path, 1, [CallRow(9, "call", 0, 0, "the script itself")])
     journal.release(1)
     phase = "running"
     invalid = (

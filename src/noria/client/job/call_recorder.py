@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
@@ -84,7 +84,7 @@ class CallRecorder:
                 self._changed.append(row)
                 numbers = range(row.first, row.last + 1)
                 future._keep_calls = partial(self._keep, row, numbers, row.text)
-                future.add_done_callback(self._end)
+                future.add_done_callback(cast("Callable[[object], None]", self._end))
         unit.rows = (future.row_id,)
 
     def _keep(self, row: CallRow, numbers: range, text: str, positions: slice) -> None:

@@ -23,6 +23,8 @@ async def fetch_calls(link: ScriptLink, journal: JobJournal, stored: StoredJob) 
     if not stored.session_key or (state := await link.state()) is None:
         return
     with opened(journal.path) as database:
+        # The job's own call is the script itself.
+        database.execute("delete from calls where job = ? and not copied_bytes", (stored.id,))
         query = "select coalesce(max(copied_bytes), 0) from calls where job = ?"
         (position,) = database.execute(query, (stored.id,)).fetchone()
     rest = b""
