@@ -9,7 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from noria.client.logs.store import LogWriter
-from noria.market.requester.call_table import CallRow, write_calls
+from noria.market.requester.call_table import ListedCall, write_calls
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.journal_writer import RECEIPTS_WAITING_MAX, JournalWriter
 from noria.market.requester.status import JobView
@@ -86,13 +86,15 @@ def waiting_job(path: Path, done: int) -> None:
         )
         journal.add_evidence(writer.row, wrong)
         calls = [
-            CallRow(n, "line", n, n, f"fit({n})", "failed" if n in (100, 200) else "done")
+            ListedCall(n, "line", n, n, f"fit({n})", "failed" if n in (100, 200) else "done")
             for n in range(1, done)
         ]
         log = f"\x1b[34;20mblue\x1b[0m\n{HOSTILE * 300}the end"
         usage = {"seconds": 1.5, "peak_memory_bytes": 12 << 20, "ending": "exit code 3", "log": log}
-        calls.append(CallRow(done, "line", done, done, HOSTILE, "failed", ACCOUNT, **usage))
-        calls.append(CallRow(done + 1, "line", done + 1, done + 1, "fit()", "running", ACCOUNT, time.time()))
+        calls.append(ListedCall(done, "line", done, done, HOSTILE, "failed", ACCOUNT, **usage))
+        calls.append(
+            ListedCall(done + 1, "line", done + 1, done + 1, "fit()", "running", ACCOUNT, time.time())
+        )
         write_calls(path, writer.row, calls)
         lines = LogWriter(lambda: (path, writer.row))
         lines.add(last.unit_id, HOSTILE, f"epoch 1\n{HOSTILE}")

@@ -19,7 +19,7 @@ from noria.account.jobs.store import explain_job
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
 from noria.execution.dev.chain import DevChain
-from noria.market.requester.call_table import CallRow, write_calls
+from noria.market.requester.call_table import ListedCall, write_calls
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import AssignmentView, JobView
 from noria.market.requester.unit_listing import UnitListing
@@ -212,7 +212,7 @@ async def test_calls_are_paged_with_the_running_and_failed_ones_first(web, journ
     job, other = create(journal), create(journal)
     states = {3: "failed", 5: "running", 7: "failed"}
     log = "10%\r\x1b[34;20m100%\x1b[0m"
-    rows = [CallRow(n, "line", n, n, f"fit {n}", states.get(n, "done"), log=log) for n in range(201)]
+    rows = [ListedCall(n, "line", n, n, f"fit {n}", states.get(n, "done"), log=log) for n in range(201)]
     write_calls(journal.path, job, rows)
     found, cursor = [], None
     for count in (1, 2, 2, 10**9):

@@ -17,7 +17,7 @@ from noria.client.job.call_recorder import CallRecorder
 from noria.client.maps.chunks import ChunkFuture
 from noria.client.network_futures import NetworkFuture
 from noria.market.messages import ScriptAnswer
-from noria.market.requester.call_table import CallRow, read_calls, write_calls
+from noria.market.requester.call_table import ListedCall, read_calls, write_calls
 from noria.market.requester.errors import CallCancelled
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
@@ -165,7 +165,8 @@ def test_a_straggler_is_named_once_with_its_command(journal, monkeypatch):
 
 def test_job_show_lists_a_few_of_many_calls_after_the_core_hours(journal, capsys):
     rows = [
-        CallRow(n, "line", n, n, f"{'long ' * 30}{n}", "done", MINER, None, 0.5, 1 << 20) for n in range(500)
+        ListedCall(n, "line", n, n, f"{'long ' * 30}{n}", "done", MINER, None, 0.5, 1 << 20)
+        for n in range(500)
     ]
     rows[400] = msgspec.structs.replace(
         rows[400], state="failed", ending="\x1b[2Jexit code 3", log="\x1b[2Jwhy"
@@ -186,7 +187,7 @@ def test_job_show_lists_a_few_of_many_calls_after_the_core_hours(journal, capsys
 
 async def test_a_scripts_rows_arrive_in_pieces_and_a_new_start_drops_the_unfinished_ones(journal):
     def line(number, state, **others):
-        return msgspec.json.encode(CallRow(number, "item", number, number, "", state, **others)) + b"\n"
+        return msgspec.json.encode(ListedCall(number, "item", number, number, "", state, **others)) + b"\n"
 
     async def ask(_action, _path, offset):
         return ScriptAnswer(data=file[offset : offset + 50], next_offset=offset + 50)
@@ -198,7 +199,7 @@ async def test_a_scripts_rows_arrive_in_pieces_and_a_new_start_drops_the_unfinis
         await fetch_calls(SimpleNamespace(ask=ask, state=state), journal, journal.find(12))
         return [(row.first, row.state) for row in read_calls(journal, journal.find(12)).rows]
 
-    write_calls(journal.path, 1, [CallRow(9, "call", 0, 0, "the script itself")])
+    write_calls(journal.path, 1, [ListedCall(9, "call", 0, 0, "the script itself")])
     journal.release(1)
     phase = "running"
     invalid = (

@@ -18,7 +18,7 @@ from noria.client.logs.following import follow_entries, last_lines
 from noria.client.logs.publisher import labelled
 from noria.client.logs.store import LogEntry
 from noria.client.receipts.stored import verified_receipt_values
-from noria.market.requester.call_table import CallRow, call_values, read_calls, split_selector, unit_rows
+from noria.market.requester.call_table import ListedCall, call_values, read_calls, split_selector, unit_rows
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import confidentiality
@@ -75,7 +75,7 @@ def _print_logs(
         asyncio.run(submitted.update_calls(journal, jobs[-1], node))
         clean = without_reports if values["native"] else bytes
         has_lines = bool(last_lines(journal, jobs[-1].id, 1))
-        rows: list[CallRow] = []
+        rows: list[ListedCall] = []
         for job in jobs:
             if unit is None:
                 rows += read_calls(journal, job, selector=call, with_logs=True, clean=clean).rows
@@ -110,7 +110,7 @@ def _follow(number: int | None, prefix: str, call: str | None, *, as_json: bool)
         if job_values(stored)["confidential"]:
             raise BadArgument("a confidential job has no live logs: see its results, or future.log")
         for entry in follow_entries(journal, stored.id):
-            row = CallRow.labelled(-1, entry.label)
+            row = ListedCall.labelled(-1, entry.label)
             is_wanted = wanted is None or row.first <= wanted <= row.last
             if (is_wanted and entry.unit.hex().startswith(prefix)) or not entry.unit:
                 has_lines = has_lines or bool(entry.unit)

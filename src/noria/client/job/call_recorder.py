@@ -20,7 +20,7 @@ from noria.client.network_futures import AnyNetworkFuture
 from noria.functions.results.decode import RemoteTraceback
 from noria.jail.driver.terms import CANCEL, JAIL_CALLS, JAIL_SIGNALS
 from noria.market.call_usage import usage_in
-from noria.market.requester.call_table import CallRow, split_selector, write_calls
+from noria.market.requester.call_table import ListedCall, split_selector, write_calls
 from noria.market.requester.errors import CallCancelled, plain_text
 from noria.market.requester.inside import current_grant
 from noria.market.requester.job_summary import ending_of
@@ -64,11 +64,11 @@ class CallRecorder:
         self._is_submitted = current_grant() is not None
         # Reentrant, because a finaliser may cancel a call while its thread holds the lock.
         self._lock = threading.RLock()
-        self._open: dict[int, tuple[CallRow, AnyNetworkFuture, int]] = {}
+        self._open: dict[int, tuple[ListedCall, AnyNetworkFuture, int]] = {}
         """Each unfinished row by its id, with its future and the number of the future's first call."""
         self._running: dict[int, float] = {}
         """The ids of the running rows, each with the time at which its log is copied again."""
-        self._changed: deque[CallRow] = deque(maxlen=UNWRITTEN_MAX)
+        self._changed: deque[ListedCall] = deque(maxlen=UNWRITTEN_MAX)
         self._last_id = self._returned = self._notes = self._written_job = 0
         self._patience = STRAGGLER_SECONDS
         self._named: set[int] = set()
@@ -78,7 +78,7 @@ class CallRecorder:
         with self._lock:
             if not future.row_id:
                 future.row_id = self._last_id = max(time.time_ns(), self._last_id + 1)
-                row = CallRow.labelled(future.row_id, label)
+                row = ListedCall.labelled(future.row_id, label)
                 row.text = "" if self._is_secret else row.text
                 self._open[row.id] = row, future, row.first
                 self._changed.append(row)
@@ -87,7 +87,7 @@ class CallRecorder:
                 future.add_done_callback(cast("Callable[[object], None]", self._end))
         unit.rows = (future.row_id,)
 
-    def _keep(self, row: CallRow, numbers: range, text: str, positions: slice) -> None:
+    def _keep(self, row: ListedCall, numbers: range, text: str, positions: slice) -> None:
         """Narrow a chunk's row to some of its calls. The others have not run, or get other rows."""
         kept = numbers[positions] if len(numbers) > 1 or not positions.stop else numbers
         with self._lock:
@@ -155,7 +155,7 @@ class CallRecorder:
             for row, future, _ in filter(None, map(self._open.get, miners)):
                 self._note_running(row, future, miners[row.id])
 
-    def _note_running(self, row: CallRow, future: AnyNetworkFuture, miners: bytes) -> None:
+    def _note_running(self, row: ListedCall, future: AnyNetworkFuture, miners: bytes) -> None:
         now = time.time()
         before = row.state, row.miners, row.log
         row.state, row.miners, row.began = "running", miners, row.began or now

@@ -33,7 +33,7 @@ _LABEL: Final = re.compile(r"(line|item|call)s? ([0-9]{1,18})(?: to ([0-9]{1,18}
 _SELECTOR: Final = re.compile(r"([0-9]{1,18})(?:@([0-8]?[0-9]{1,18}))?")
 
 
-class CallRow(msgspec.Struct, array_like=True):
+class ListedCall(msgspec.Struct, array_like=True):
     """A row of the table. Those of a submitted script come from its host, so any text may be hostile.
 
     Attributes
@@ -67,7 +67,7 @@ class CallRow(msgspec.Struct, array_like=True):
     log: str = ""
 
     @classmethod
-    def labelled(cls, row_id: int, label: str) -> CallRow:
+    def labelled(cls, row_id: int, label: str) -> ListedCall:
         """Return a new row for a unit's label. One without a number gets `row_id`."""
         found = _LABEL.match(label)
         noun: Any = found[1] if found else "call"
@@ -91,10 +91,10 @@ class CallTable(NamedTuple):
     """The number of a job's calls in each state, and some of its rows."""
 
     counts: dict[str, int]
-    rows: list[CallRow]
+    rows: list[ListedCall]
 
 
-_FIELDS: Final = CallRow.__struct_fields__
+_FIELDS: Final = ListedCall.__struct_fields__
 _INSERT: Final = f"insert or replace into calls (job, {', '.join(_FIELDS)}) values (?{', ?' * len(_FIELDS)})"
 _STATE: Final = f"iif(state in {UNFINISHED} and not (:is_attended or copied_bytes), 'unknown', state)"
 _OWN: Final = "from calls where job = :job and first <= last"
@@ -136,11 +136,11 @@ def read_calls(
         counts = dict(database.execute(f"select {_STATE}, total(last - first + 1) {_OWN} group by 1", values))
         rows = database.execute(query, values | {"count": -1 if count is None else count, "offset": offset})
         return CallTable(
-            {one: int(counts[one]) for one in STATES if one in counts}, [CallRow(*r) for r in rows]
+            {one: int(counts[one]) for one in STATES if one in counts}, [ListedCall(*r) for r in rows]
         )
 
 
-def unit_rows(journal: JobJournal, stored: StoredJob, clean: Callable[[bytes], bytes]) -> list[CallRow]:
+def unit_rows(journal: JobJournal, stored: StoredJob, clean: Callable[[bytes], bytes]) -> list[ListedCall]:
     """Return a row for each unit with a receipt. `clean` removes a jail's reports from its log."""
     with opened(journal.path) as database:
         found = database.execute(_UNITS, (stored.id,)).fetchall()
@@ -150,7 +150,7 @@ def unit_rows(journal: JobJournal, stored: StoredJob, clean: Callable[[bytes], b
             receipt = decode_receipt(encoded)
         except ReceiptError as error:
             raise JournalError(f"a receipt in the journal is damaged: {error}") from error
-        row = CallRow.labelled(index, label or f"unit {receipt.unit_id.hex()[:8]}")
+        row = ListedCall.labelled(index, label or f"unit {receipt.unit_id.hex()[:8]}")
         row.state = "failed" if receipt.status or traceback is not None else "done"
         row.ending = receipt.status.name.lower().replace("_", " ") if receipt.status else ""
         row.miners, row.seconds, row.unit = receipt.miner, milliseconds / 1000, receipt.unit_id
@@ -168,7 +168,7 @@ def split_selector(selector: str) -> tuple[int, int | None]:
     return int(found[1]), None if found[2] is None else int(found[2])
 
 
-def call_values(row: CallRow) -> dict[str, Any]:
+def call_values(row: ListedCall) -> dict[str, Any]:
     """Return a row as JSON values, without its log. The texts are safe to print."""
     is_running = row.state == "running" and row.began is not None
     return {
@@ -185,7 +185,7 @@ def call_values(row: CallRow) -> dict[str, Any]:
     }
 
 
-def write_calls(journal: Path, job: int, rows: Iterable[CallRow], *, is_new_start: bool = False) -> None:
+def write_calls(journal: Path, job: int, rows: Iterable[ListedCall], *, is_new_start: bool = False) -> None:
     """Add or replace rows. A program's new start first removes the unfinished ones, which it repeats."""
     with opened(journal) as database, transaction(database):
         if is_new_start:

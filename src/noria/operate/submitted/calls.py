@@ -8,12 +8,12 @@ from typing import Final
 import msgspec
 
 from noria.jail.driver.terms import CALLS_FILE, HOME_PREFIX
-from noria.market.requester.call_table import UNFINISHED, CallRow, write_calls
+from noria.market.requester.call_table import UNFINISHED, ListedCall, write_calls
 from noria.market.requester.journal import JobJournal, StoredJob, opened
 from noria.operate.submitted.link import ScriptLink
 from noria.operate.submitted.watching import log_pieces
 
-_ROW: Final = msgspec.json.Decoder(CallRow)
+_ROW: Final = msgspec.json.Decoder(ListedCall)
 
 
 async def fetch_calls(link: ScriptLink, journal: JobJournal, stored: StoredJob) -> None:
@@ -30,7 +30,7 @@ async def fetch_calls(link: ScriptLink, journal: JobJournal, stored: StoredJob) 
     rest = b""
     async for piece in log_pieces(link, position, HOME_PREFIX + CALLS_FILE):
         *lines, rest = (rest + piece).split(b"\n")
-        rows: list[CallRow] = []
+        rows: list[ListedCall] = []
         for line in lines:
             position += len(line) + 1
             # A power cut may have torn the line.
