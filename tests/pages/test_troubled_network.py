@@ -21,7 +21,11 @@ pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
 PLAN = creation.NetworkPlan(
     units=4, parameters=PARAMETERS, enclaves=True, hub=replace(LOCAL_HUB, window_seconds=600)
 )
-SCRIPT = "def main(n):\n    print('summing', n)\n    return sum(i * i for i in range(40_000)) // (n - 3)\n"
+SCRIPT = """import os  # Each line then has a unit of its own.
+def main(n):
+    print('summing', n)
+    return sum(i * i for i in range(40_000)) // (n - 3)
+"""
 
 
 def work_with_a_liar():

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import time
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -23,6 +22,7 @@ from noria.batch.reporting import QUIET, REFRESH_SECONDS, BatchProgress, BatchRe
 from noria.batch.results import Entry, FileResults, OnRecord, StreamResults, held_results
 from noria.batch.script import (
     CallResult,
+    ScriptLine,
     line_archive,
     python_runtime,
     result_record,
@@ -32,11 +32,9 @@ from noria.batch.script import (
 )
 from noria.batch.unit_io import STDIO
 from noria.batch.units import UnitLimits, show_pool
-from noria.client.dispatch.labels import call_label
-from noria.client.futures import CallFuture
 from noria.client.random_streams import FORMER_SEED, RandomStreams, Repeats
 from noria.functions.capture.scripts import ScriptFunction, read_script
-from noria.functions.capture.versions import VersionPair
+from noria.market.requester.errors import CallCancelled, NoAgreement, NoMachine, UnitRefused
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
@@ -46,15 +44,20 @@ from noria.work.folders import compiled_folder
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.runtimes.catalogue import pinned
 from noria.work.units.ids import ProgramId, UnitId, blob_id, unit_id
-from noria.work.workers import MachineFailure, ProgramSource, WorkerPool
+from noria.work.workers import MachineFailure, WorkerPool
 
 if TYPE_CHECKING:
+    from noria.batch.job.groups import LineGroups
+    from noria.batch.job.map import PaidLines
+    from noria.client.futures import CallFuture
     from noria.client.logs.publisher import LogPublisher
     from noria.client.network_futures import NetworkFuture
 
 IN_FLIGHT_BYTES: Final = 256 << 20
 """Limit on the total input size of queued and running calls."""
 IN_FLIGHT_PER_WORKER: Final = 8
+NOT_RUN: Final = (MachineFailure, NoAgreement, NoMachine, UnitRefused, CallCancelled)
+"""The exceptions which mean that a call could not run, and so has no result."""
 
 
 @dataclass(slots=True)
@@ -137,125 +140,65 @@ def run_map(
     runtime = python_runtime(called.runtime)
     count = workers or total_cores()
 
+    def start(pool: WorkerPool, line: ScriptLine, archive: bytes) -> Future[CallResult]:
+        sent = folder.observed(archive)
+        future = unit_of(runtime, sent, limits.fuel, folder, called.versions, is_line=True)
+        if logs is not None:
+            future.watch(logs.open(line.label(called.name)))
+        future.queue_in(pool)
+        return future
+
     @contextmanager
-    def local_runner() -> Iterator[LocalRunner]:
+    def local_runner() -> Iterator[MapRunner]:
         with WorkerPool(count, cache=compiled_folder(), wall_seconds=limits.seconds) as pool:
-            yield LocalRunner(
-                pool, runtime, folder, limits, IN_FLIGHT_PER_WORKER * count, logs, called.versions
+            yield MapRunner(
+                folder,
+                runtime.id,
+                limits.fuel,
+                RandomStreams(limits.seed),
+                partial(start, pool),
+                partial(show_pool, pool),
+                IN_FLIGHT_PER_WORKER * count,
             )
 
     return map_lines(request, called, local_runner(), reporter, jobs=count)
 
 
-class MapRunner(ABC):
-    """Runs a map's calls, either locally or on miners."""
+@dataclass(frozen=True, slots=True)
+class MapRunner:
+    """The place where a map's calls run: this machine's sandbox, or the miners of a `job`.
 
-    failures: tuple[type[Exception], ...]
-    """Exceptions which mean that a call could not run and so has no result."""
-    in_flight_max: int
-    """Most calls queued or running at once."""
+    Attributes
+    ----------
+    fuel
+        Highest fuel limit of a call.
+    start
+        Queues a unit with a line's input.
+    show
+        Updates a progress display with the number of finished lines and a note.
+    in_flight_max
+        Most units queued or running at once.
+    groups
+        What lets short lines share units, if they may.
+    """
+
     folder: UnitFolder
-    _program: ProgramId
+    runtime: ProgramId
     fuel: int
-    """Highest fuel limit of a call."""
     streams: RandomStreams
-    """The random streams of the lines."""
+    start: Callable[[ScriptLine, bytes], Future[CallResult]]
+    show: Callable[[BatchProgress, int, str], None]
+    in_flight_max: int
+    job: PaidLines | None = None
+    groups: LineGroups | None = None
 
-    @cached_property
-    def program(self) -> ProgramId:
-        """The program's id, combined with that of the folder with which the run began."""
-        return self.folder.program(self._program)
-
-    def unit_id(self, archive: bytes, fuel: int | None = None, program: ProgramId | None = None) -> UnitId:
-        """Return the call's id in the results file, or its id with this `fuel` and `program`.
+    def unit_id(self, archive: bytes, fuel: int | None = None, runtime: ProgramId | None = None) -> UnitId:
+        """Return the call's id in the results file, or its id with this `fuel` and `runtime`.
 
         It uses the highest fuel limit and ignores a second attempt with scratch space, so it is the same
         under `noria run` and `noria job run`.
         """
-        return unit_id(program or self.program, blob_id(archive), fuel or self.fuel)
-
-    def take_void(self) -> set[str]:
-        """Return the ids of the records that have become void since the last call."""
-        return set()
-
-    def banned_miners(self) -> set[str]:
-        """Return the miners whose records from earlier runs are not to be trusted."""
-        return set()
-
-    @abstractmethod
-    def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
-        """Start a call. `label` names it in `noria web`."""
-
-    @abstractmethod
-    def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
-        """Return a finished call's result record, which includes ``fuel``."""
-
-    @abstractmethod
-    def show(self, progress: BatchProgress, done: int, note: str) -> None:
-        """Update the progress display."""
-
-
-class LocalRunner(MapRunner):
-    """Runs a map's calls on this machine.
-
-    Parameters
-    ----------
-    pool
-        Worker processes that run the units.
-    runtime
-        The installed Python runtime.
-    folder
-        The files of each call.
-    limits
-        Fuel and time limits per call.
-    in_flight_max
-        Most calls queued or running at once.
-    logs
-        Gets what the calls print, while they run.
-    versions
-        Those of the script, which its errors name.
-    """
-
-    def __init__(
-        self,
-        pool: WorkerPool,
-        runtime: ProgramSource,
-        folder: UnitFolder,
-        limits: UnitLimits,
-        in_flight_max: int,
-        logs: LogPublisher | None = None,
-        versions: frozenset[VersionPair] = frozenset(),
-    ) -> None:
-        self._logs = logs
-        self._versions = versions
-        self._pool = pool
-        self._runtime = runtime
-        self.folder = folder
-        self._program = runtime.id
-        self._unit_ids: dict[Future[CallResult], UnitId] = {}
-        self.in_flight_max = in_flight_max
-        self.failures = (MachineFailure,)
-        self.fuel = limits.fuel
-        self.streams = RandomStreams(limits.seed)
-
-    def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
-        """Queue the unit."""
-        sent = self.folder.observed(archive)
-        future = unit_of(self._runtime, sent, self.fuel, self.folder, self._versions, is_line=True)
-        self._unit_ids[future] = self.unit_id(archive)
-        if self._logs is not None:
-            future.watch(self._logs.open(label))
-        future.queue_in(self._pool)
-        return future
-
-    def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
-        """Return the call's result record, which is identical on every machine."""
-        assert isinstance(future, CallFuture)
-        return result_record(answer, future.fuel, self._unit_ids.pop(future).hex(), future.files)
-
-    def show(self, progress: BatchProgress, done: int, note: str) -> None:
-        """Show the progress of the compilation or of the units."""
-        show_pool(progress, self._pool, done, note)
+        return unit_id(self.folder.program(runtime or self.runtime), blob_id(archive), fuel or self.fuel)
 
 
 def map_lines(
@@ -308,12 +251,13 @@ def map_lines(
                     runner.folder.log_edits(log)
                 line_map = LineMap(called, runner, results, counts, progress, reporter, halt)
                 after_runner.callback(runner.folder.close)
-                # A result can become void until the job has closed.
-                after_runner.callback(line_map.drop_void)
                 if isinstance(results, FileResults):
-                    results.discard_earlier(runner.banned_miners())
+                    if runner.job is not None:
+                        results.discard_earlier(runner.job.banned_miners())
+                        # A result can become void until the job has closed.
+                        after_runner.callback(line_map.drop_void)
+                        after_runner.callback(line_map.drop_suspects, results, runner.job)
                     review_stored(results, runner.folder)
-                    after_runner.callback(line_map.drop_suspects, results)
                 run = supervise or LineMap.run
                 run(line_map, inputs)
         except KeyboardInterrupt:
@@ -356,7 +300,8 @@ class LineMap:
         self.counts = counts
         self.progress = progress
         self._reporter = reporter
-        self.in_flight: dict[Future[CallResult], tuple[int, int]] = {}
+        self.in_flight: dict[Future[CallResult], tuple[list[ScriptLine], int]] = {}
+        """The lines of each unit, and the size of its input."""
         self.bytes_in_flight = 0
         self._seed = runner.streams.drawn if called.keys else None
         """The seed that the records name, because the user has given none."""
@@ -370,7 +315,6 @@ class LineMap:
 
     def run(self, inputs: Inputs) -> None:
         """Start calls up to the in-flight limits, and write results as calls finish."""
-        window = min(self.runner.in_flight_max, self._halt.window)
         try:
             try:
                 for line, arguments in inputs.calls:
@@ -378,7 +322,7 @@ class LineMap:
                     self.start(line, arguments)
                     if self._halt.when:
                         self.write_finished()
-                    while len(self.in_flight) >= window or self.bytes_in_flight > IN_FLIGHT_BYTES:
+                    while not self._fill(is_last=False):
                         self.collect()
                     if self._halt.cause:
                         break
@@ -390,6 +334,26 @@ class LineMap:
         except KeyboardInterrupt:
             self.write_finished()
             raise
+
+    def _fill(self, *, is_last: bool) -> bool:
+        """Start the lines that wait for a group, as far as the limits allow. Return whether room is left."""
+        groups = self.runner.groups
+        most = min(self.runner.in_flight_max, self._halt.window)
+        window = most if groups is None else groups.window(most)
+        while len(self.in_flight) < window and self.bytes_in_flight <= IN_FLIGHT_BYTES:
+            if groups is None or not (lines := groups.take(is_last=is_last)):
+                return True
+            first = lines[0]
+            if len(lines) == 1:
+                call = self.called.call(*first.arguments)
+                self._send(first, line_archive(self.called, call, self._streams, first.number))
+            elif future := groups.start(lines):
+                self.in_flight[future] = lines, 0
+        return False
+
+    def _send(self, line: ScriptLine, archive: bytes) -> None:
+        self.in_flight[self.runner.start(line, archive)] = [line], len(archive)
+        self.bytes_in_flight += len(archive)
 
     def count_rest(self, inputs: Inputs) -> bool:
         """Count the lines that a halt has left unread. Return False if the input has an unreadable part."""
@@ -438,9 +402,13 @@ class LineMap:
             self._count_earlier(earlier)
             return
         self.runner.folder.begin_line(key)
-        future = self.runner.start(archive, f"line {line}: {call_label(self.called.name, *arguments)}")
-        self.in_flight[future] = line, len(archive)
-        self.bytes_in_flight += len(archive)
+        due = ScriptLine(
+            line, arguments, unit, self._streams.key(call, line), len(call) - len(self.called.part)
+        )
+        if self.runner.groups is None:
+            self._send(due, archive)
+        else:
+            self.runner.groups.waiting.append(due)
 
     def _lacks_files(self, line: int, key: str) -> bool:
         assert isinstance(self.results, FileResults)
@@ -456,8 +424,8 @@ class LineMap:
         runner = self.runner
         called = self.called.former or self.called
         call = called.call(*arguments)
-        program = runner.folder.program(pinned(called.runtime).program_id) if self.called.former else None
-        identify = partial(runner.unit_id, program=program)
+        runtime = pinned(called.runtime).program_id if self.called.former else None
+        identify = partial(runner.unit_id, runtime=runtime)
         source = line_archive(called, call, self._streams, line, as_source=True)
         is_seeded = self._streams.is_seeded and bool(called.keys)
         keyed, unkeyed = former_unit_ids(identify, call, source, runner.fuel, is_seeded=is_seeded)
@@ -484,7 +452,7 @@ class LineMap:
 
     def collect_all(self) -> None:
         """Wait for all calls to finish, and write their results."""
-        while self.in_flight:
+        while not self._fill(is_last=True) or self.in_flight:
             self.collect()
 
     def collect(self) -> None:
@@ -498,12 +466,13 @@ class LineMap:
 
     def drop_void(self) -> None:
         """Remove void records from the results file, so that the next run repeats their lines."""
-        if isinstance(self.results, FileResults) and (units := self.runner.take_void()):
+        job = self.runner.job
+        if isinstance(self.results, FileResults) and job is not None and (units := job.take_void()):
             self._note_dropped(self.results.discard(units=units))
 
-    def drop_suspects(self, results: FileResults) -> None:
+    def drop_suspects(self, results: FileResults, job: PaidLines) -> None:
         """Remove what earlier runs have got from the miners that this job has caught."""
-        self._note_dropped(results.discard_earlier(self.runner.banned_miners()))
+        self._note_dropped(results.discard_earlier(job.banned_miners()))
 
     def _note_dropped(self, dropped: dict[int, Entry]) -> None:
         for line, entry in dropped.items():
@@ -519,40 +488,56 @@ class LineMap:
         """Write the results of finished calls."""
         for future in [future for future in self.in_flight if future.done()]:
             # Remove the call first, so that an interrupt cannot cause its result to be written twice.
-            line, size = self.in_flight.pop(future)
+            lines, size = self.in_flight.pop(future)
             self.bytes_in_flight -= size
             if self._halt.has_ended(future):
                 continue
+            groups = self.runner.groups
             try:
                 answer = future.result()
-            except self.runner.failures as error:
+            except NOT_RUN as error:
+                if groups is not None and isinstance(error, CallCancelled):
+                    lines = [groups.cancel(future, lines, error.position)]
                 # Record nothing, so that the next run retries the line.
-                self.counts.not_run += 1
-                self._reporter.note(f"line {line} was not run: {one_line(str(error.args[-1]))}")
-                self._halt.on_failure(f"line {line}", self.in_flight)
+                for line in lines:
+                    self.counts.not_run += 1
+                    self._reporter.note(f"line {line.number} was not run: {one_line(str(error.args[-1]))}")
+                    self._halt.on_failure(f"line {line.number}", self.in_flight)
                 continue
-            report = self.record_of(answer, future, line)
-            if line not in self._recorded:
-                self.results.add({"line": line, **report})
-            elif "error" in report:
-                self._reporter.note(one_line(f"line {line}: {report['error']['message']}"))
-            self._recorded.discard(line)
-            self.counts.finished += 1
-            if "error" in report:
-                self.counts.failed += 1
-                self._halt.on_failure(f"line {line}", self.in_flight)
-            self.counts.fuel += report["fuel"]
+            if groups is not None and len(lines) > 1:
+                for line, (answer, shares) in zip(lines, groups.results(future, lines), strict=False):
+                    self._write(line.number, self.record_of(answer, future, line.unit, line.number) | shares)
+                continue
+            if groups is not None:
+                groups.measure(future)
+            self._write(lines[0].number, self.record_of(answer, future, lines[0].unit, lines[0].number))
+
+    def _write(self, line: int, report: dict[str, Any]) -> None:
+        if line not in self._recorded:
+            self.results.add({"line": line, **report})
+        elif "error" in report:
+            self._reporter.note(one_line(f"line {line}: {report['error']['message']}"))
+        self._recorded.discard(line)
+        self.counts.finished += 1
+        if "error" in report:
+            self.counts.failed += 1
+            self._halt.on_failure(f"line {line}", self.in_flight)
+        self.counts.fuel += report["fuel"]
 
     def record_of(
-        self, answer: CallResult, future: Future[CallResult], line: int | None = None
+        self, answer: CallResult, future: Future[CallResult], unit: str, line: int | None = None
     ) -> dict[str, Any]:
         """Save a call's files and return its record. The files come first, so that a kill loses none."""
-        files = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future).unit_files
-        report = self.runner.report(reviewed(answer, files, self.runner.folder, line), future)
+        ended = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future)
+        files = ended.unit_files
+        answer = reviewed(answer, files, self.runner.folder, line)
+        report = result_record(answer, ended.fuel, unit, ended.files)
+        if self.runner.job is not None:
+            report |= self.runner.job.payment(future, unit)
         if self._seed is not None:
             report = {"seed": self._seed, **report}
         try:
-            self.runner.folder.save(files, bytes.fromhex(report["unit"]))
+            self.runner.folder.save(files, bytes.fromhex(unit))
         except FileExistsError as error:
             del report["files"]
             failure = {"type": "FileExistsError", "message": str(error), "result": report.pop("result", None)}

@@ -11,9 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.batch.folder import UnitFolder
+from noria.batch.inputs.json_values import Arguments
 from noria.batch.observing import for_script
 from noria.batch.results import FileResults
 from noria.batch.units import ADVICE, STATUS_NAMES, UnitLimits
+from noria.client.dispatch.labels import call_label
 from noria.client.files.errors import FileNotSent
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
@@ -71,6 +73,25 @@ class CallResult:
     failure: CallFailure | None
     log: str
     observed: Mapping[str, Sequence[str]] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class ScriptLine:
+    """A line that is to run, with the id of its record and the key of its random stream.
+
+    `size` is that of its encoded arguments, and `is_alone` says that it must not share a unit.
+    """
+
+    number: int
+    arguments: Arguments
+    unit: str
+    stream: bytes
+    size: int
+    is_alone: bool = False
+
+    def label(self, function: str) -> str:
+        """Return the name of the line's unit in logs and in a job's table of calls."""
+        return f"line {self.number}: {call_label(function, *self.arguments)}"
 
 
 def script_unit(path: Path, function: str, folder: UnitFolder, limits: UnitLimits) -> CallFuture[CallResult]:

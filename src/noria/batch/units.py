@@ -78,11 +78,11 @@ def run_unit(
         future = submit(pool)
         while not wait([future], REFRESH_SECONDS).done:
             if reporter.shows_progress:
-                show_pool(progress, pool)
+                show_pool(pool, progress)
     return future
 
 
-def show_pool(progress: BatchProgress, pool: WorkerPool, done: int = 0, note: str = "") -> None:
+def show_pool(pool: WorkerPool, progress: BatchProgress, done: int = 0, note: str = "") -> None:
     """Report the progress of the compilation if one is running, otherwise of the units."""
     load = pool.loading()
     if load is not None and load.functions:

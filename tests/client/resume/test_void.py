@@ -68,3 +68,14 @@ def test_a_results_file_loses_the_line(lying_world, tmp_path):
     with lying_world(), pytest.raises(ResultsCorrected):
         map_on_miners(job, request)
     assert json.loads(request.output.read_text())["result"] == "OTHER"
+
+
+def test_a_results_file_loses_every_line_of_a_void_group(lying_world, tmp_path):
+    (tmp_path / "f.py").write_text("def main(word): return word.upper()")
+    (tmp_path / "in.jsonl").write_text("".join(f'"{"true" * (n in (100, 101))} {n}"\n' for n in range(130)))
+    request = ScriptMap(tmp_path / "f.py", str(tmp_path / "in.jsonl"), tmp_path / "out.jsonl")
+    job = BatchJob(4 * NOR, {"wallet": Wallet(key_of(4_711)), **OPTIONS})
+    with lying_world(), pytest.raises(ResultsCorrected):
+        map_on_miners(job, request)
+    assert "FAKE" not in request.output.read_text()
+    assert 8 <= len(request.output.read_text().splitlines()) < 129

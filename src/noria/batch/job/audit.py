@@ -10,7 +10,6 @@ from contextlib import closing, suppress
 from noria.batch.inputs.errors import MalformedLine
 from noria.batch.inputs.json_values import Arguments
 from noria.batch.inputs.reading import Inputs
-from noria.batch.job.map import ExecutorRunner
 from noria.batch.map import LineMap
 from noria.batch.reporting import REFRESH_SECONDS
 from noria.batch.results import FileResults
@@ -31,9 +30,10 @@ class _AuditedMap:
     """
 
     def __init__(self, lines: LineMap) -> None:
-        assert isinstance(lines.runner, ExecutorRunner)
+        assert lines.runner.job is not None
         assert isinstance(lines.results, FileResults)
-        self._job = lines.runner.job
+        self._paid = lines.runner.job
+        self._job = self._paid.job
         self._lines = lines
         self._results = lines.results
         self._arguments: dict[int, Extent] = {}
@@ -74,7 +74,7 @@ class _AuditedMap:
         records = {}
         while self._reruns:
             future = self._reruns.popleft()
-            record = lines.record_of(future.result(), future)
+            record = lines.record_of(future.result(), future, self._paid.unit_of(future))
             if banned.isdisjoint(record["miners"]):
                 records[record["unit"]] = record
         missing = []

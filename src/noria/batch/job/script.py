@@ -10,7 +10,8 @@ from noria.batch.folder import UnitFolder
 from noria.batch.job.audit import run_audited
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.job.confidential import protected_results
-from noria.batch.job.map import ExecutorRunner
+from noria.batch.job.groups import LineGroups, may_share_units
+from noria.batch.job.map import IN_FLIGHT_MAX, PaidLines
 from noria.batch.job.outputs import OutputNotes
 from noria.batch.map import MapCounts, MapRunner, ScriptMap, map_lines
 from noria.client.job.programs import ProgramUnknown
@@ -69,6 +70,11 @@ def map_on_miners(
     called = folder.function(source, request.function)
     job.warnings += version_warnings(called.versions, NATIVE_SCRIPTS)
 
+    # Files, receipts, corrections and live logs belong to whole units, a halt must come between any two
+    # lines, and a group would show the miners of a confidential job which lines are long.
+    needs_own_units = folder.source or receipts or options.get("audit") or options.get("logs")
+    may_group = not (needs_own_units or request.halt or rule) and may_share_units(source, called)
+
     def connect() -> Executor:
         try:
             return Executor(budget=job.budget, runtime=called.runtime, progress=False, linger=0, **options)
@@ -82,7 +88,10 @@ def map_on_miners(
         with job.executor(connect, folder) as executor:
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
             with closing(OutputNotes(executor.job, output, job.reporter)) as notes:
-                yield ExecutorRunner(executor, called, receipts, limit, notes, folder)
+                paid = PaidLines(executor, called, receipts, notes, folder)
+                groups = LineGroups(executor, source, called, folder, limit) if may_group else None
+                where = folder, executor.program, limit, executor.streams
+                yield MapRunner(*where, paid.start, paid.show, IN_FLIGHT_MAX, paid, groups)
 
     with protected_results(output, protection_of(rule)):
         audited = run_audited if options.get("audit") else None

@@ -61,6 +61,10 @@ class JobHandle:
             return False
         return self._job_thread.wait(None if timeout is None else timeout - (time.monotonic() - begin))
 
+    def count_workers(self) -> int:
+        """Return how many units the job's miners say that they can run at once."""
+        return self._job_thread.count_workers()
+
     def watch_reruns(self, watcher: Callable[[AnyNetworkFuture], None]) -> None:
         """Pass a finished future to `watcher` whenever a caught miner's unit has run again."""
         self._corrections.watchers.append(watcher)

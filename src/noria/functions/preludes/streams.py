@@ -67,11 +67,11 @@ class KeyWriter:
     def _parts(self, call: Call, parts: Sequence[bytes], keys: Sequence[bytes]) -> tuple[bytes, ...]:
         """Give each later part one key, and the first part all others."""
         count = len(keys) - len(parts) + 1
-        first = self._each(parts[0], keys[:count]) if call.has_columns else self.part(parts[0], keys[0])
+        first = self.each(parts[0], keys[:count]) if call.has_columns else self.part(parts[0], keys[0])
         later = zip(parts[1:], keys[count:], strict=True)
         return first, *(self.part(part, key, installs=False) for part, key in later)
 
-    def _each(self, arguments: bytes, keys: Sequence[bytes]) -> bytes:
+    def each(self, arguments: bytes, keys: Sequence[bytes]) -> bytes:
         """Replace the first argument of a group's loop by an iterator that begins each call's stream."""
         steps, call = container.parse_part(arguments, ARGUMENTS_TAG, self._first)
         home = self._first + len(steps)
