@@ -191,10 +191,11 @@ class NativeCalls:
     def may_join(self) -> bool:
         """Whether waiting calls may share a unit. Nothing could mask a secret among its outcomes."""
         is_single = self.limits.gpus or self.setup.secrets or self.options.replicas not in (None, 1)
-        is_single = is_single or self.limits.connect or self._counts_calls
+        if is_single or self.limits.connect or self._counts_calls:
+            return False
         # The project view gives each call its own outputs.
         has_room = not self.single_option or (self.single_option == "outputs" and bool(self.limits.project))
-        return self.joins and has_room and not is_single
+        return self.joins and has_room
 
     def allow_joining(self, join: bool) -> None:
         """Take the option ``join``, or raise `InvalidOption`."""
