@@ -23,7 +23,7 @@ from noria.primitives.errors import BadArgument, InvalidOption
 _SHELLS_OWN: Final = re.compile(r"PWD|OLDPWD|SHELL|SHLVL|HOSTNAME")
 _READS: Final = re.compile(rb"environ|getenv")
 _QUOTED: Final = re.compile(rb"""["'](\w+)["']""")
-_EXPANDED: Final = re.compile(rb"""(?:\$(?:ENV)?\{?|printenv |ENVIRON\[")(\w+)""")
+_EXPANDED: Final = re.compile(rb"""(?:\$(?:ENV)?(?:\{#?)?|printenv |ENVIRON\[")(\w+)""")
 _COMMENT: Final = re.compile(rb"(?m)^[ \t]*#.*")
 
 
