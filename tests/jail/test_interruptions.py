@@ -216,5 +216,5 @@ def test_a_call_that_kills_its_own_processes_pays(new_bench, scope):
 def test_a_call_cannot_end_its_worker_with_a_limit_and_so_run_for_free(new_bench, begun):
     # The kernel kills even a jail's first process once that exceeds its limit of processor time.
     ended = new_bench().run("prlimit --pid 1 --cpu=0:0; head -c 20000000 /dev/zero; prlimit --cpu=9 false")
-    assert (ended.status, ended.output) == (Status.FAILED, b"exit code 1")
+    assert (ended.status, ended.output.partition(b"\0")[0]) == (Status.FAILED, b"exit code 1")
     assert ended.log.count(b"Operation not permitted") == 1

@@ -124,7 +124,7 @@ def test_a_report_follows_all_earlier_prints_so_that_a_long_log_keeps_it():
         os.write(pipes["log"][1], b"x" * (1 << 19))
         os.write(pipes["reports"][1], miss_line("hole", ["model"]))
         os.write(pipes["exits"][1], b"\0")
-        worker = Mock(**{name: ends[0] for name, ends in pipes.items() if name != "channel"})
+        worker = Mock(unsent=b"", **{name: ends[0] for name, ends in pipes.items() if name != "channel"})
         worker.channel.fileno.return_value = pipes["channel"][0]
         worker.beat_due = float("inf")
         Worker.follow(worker, "", None)
