@@ -7,6 +7,7 @@ import multiprocessing
 import multiprocessing.pool
 import os
 import queue
+import random
 import signal
 import subprocess
 import sys
@@ -15,12 +16,15 @@ import time
 import warnings
 import weakref
 from concurrent.futures import CancelledError
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from noria import CannotTravel, LocalExecutor, Pool, Remote, SandboxWarning
+from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.pool import feeding
 from tests.client import tasks
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
@@ -180,6 +184,97 @@ def test_a_slow_call_holds_back_no_unordered_result(pool):
 def test_a_call_cannot_end_its_iterator_early(pool):
     with pytest.raises(RuntimeError, match="raised StopIteration"):
         list(pool.imap(lambda x: next(iter(())), [1]))
+
+
+@pytest.mark.long
+class TestShortCallsShareUnits:
+    @pytest.fixture(scope="class", params=["network", "native"])
+    @classmethod
+    def pool(cls, request, tmp_path_factory):
+        with constructor(request.param, tmp_path_factory.mktemp("pool")) as create, create() as pool:
+            yield pool
+
+    @pytest.fixture(autouse=True)
+    def _whatever_the_load(self, monkeypatch):
+        monkeypatch.setattr(feeding, "OVERDUE_SECONDS", PATIENCE)
+        monkeypatch.setattr(ChunkSizer, "size", lambda _: 20)
+
+    @pytest.mark.parametrize("kind", [list, lambda items: (one for one in items)], ids=["list", "generator"])
+    def test_a_failed_item_spoils_no_other(self, pool, kind):
+        items = [int(number not in (30, 31, 99)) for number in range(100)]
+        before = pool.executor.stats().units
+        results = pool.imap(inverse, kind(items))
+        for item in items:
+            with nullcontext() if item else pytest.raises(ZeroDivisionError):
+                assert results.next(PATIENCE) == 12
+        assert list(results) == []
+        assert pool.executor.stats().units - before < 60
+        counter = pool._dispatcher.calls.counter
+        assert counter.ended == counter.expected
+
+    def test_waiting_calls_keep_their_own_arguments_errors_and_function(self, pool):
+        before = pool.executor.stats().units
+        factor = [1]
+        reused = [0]
+        results = []
+        for reused[0] in range(-40, 40):
+            factor[0] = 1 + (reused[0] > 10)
+            results.append(pool.apply_async(lambda box: factor[0] * 600 // box[0], (reused,)))
+        for number, result in enumerate(results, -40):
+            with nullcontext() if number else pytest.raises(ZeroDivisionError):
+                assert result.get(PATIENCE) == (1 + (number > 10)) * 600 // (number or 1)
+        # A jail's calls join according to their measured time.
+        assert pool._waiting is None or pool.executor.stats().units - before < 70
+
+    def test_waiting_calls_end_with_their_pool(self, pool):
+        with Pool(executor=pool.executor) as joined:
+            results = [joined.apply_async(int) for _ in range(20)]
+            joined.close()
+            joined.join()
+        assert [result.get(0) for result in results] == [0] * 20
+        with Pool(executor=pool.executor) as stopped:
+            results = [stopped.apply_async(int) for _ in range(20)]
+        assert all(result.ready() for result in results)
+
+    def test_each_call_gets_its_own_bound_values(self, pool):
+        grow = functools.partial(lambda seen, item: seen.append(item) or len(seen), [])
+        assert set(pool.imap(grow, range(40))) == {1}
+
+    def test_an_iterator_may_wait_for_results_and_reuse_its_item(self, pool):
+        room = threading.Semaphore(20)
+
+        def items():
+            reused = [0]
+            for reused[0] in range(60):
+                assert room.acquire(timeout=PATIENCE)
+                yield reused
+            raise KeyError("the end")
+
+        results = pool.imap(sum, items())
+        for number in range(60):
+            assert results.next(PATIENCE) == number
+            room.release()
+        with pytest.raises(KeyError, match="the end"):
+            results.next(PATIENCE)
+
+
+@pytest.mark.long
+def test_an_endless_call_in_a_chunk_holds_back_no_other_result(tmp_path, monkeypatch):
+    monkeypatch.setattr(ChunkSizer, "size", lambda _: 20)
+    with constructor("native", tmp_path) as create, create() as pool:
+        results = pool.imap_unordered(endless_at_zero, [*[2] * 10, 0, *[2] * 20])
+        assert [results.next(PATIENCE) for _ in range(30)] == [12] * 30
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["network", "native"])
+def test_grouping_changes_no_random_number(kind, tmp_path):
+    found = []
+    for chunksize in (None, 1):
+        with constructor(kind, tmp_path) as create, create(seed=7) as pool:
+            found.append(list(pool.imap(lambda _: random.random(), range(20), chunksize)))
+    assert found[0] == found[1]
+    assert len(set(found[0])) == 20
 
 
 # ---------------------------------------------------------------- callbacks
@@ -382,6 +477,7 @@ def test_maxtasksperchild_replaces_a_jails_process(limit, counts):
     require_jail()
     with Pool(1, None, (), limit, local=True, native=True, memory="512 MiB") as pool:
         assert [pool.apply(count) for _ in range(4)] == counts
+        assert not limit or set(pool.imap(lambda _: count(), range(8))) == set(counts)
 
 
 def test_an_executor_keeps_its_own_options(executor):

@@ -132,6 +132,11 @@ class PreparedFunction:
         """The objects that are sent with the function."""
         return self._sent.objects
 
+    @property
+    def line_digest(self) -> bytes:
+        """Equal for copies whose calls may form a map; empty if that would change their random numbers."""
+        return b"" if self._draws or self.has_files else self._digest
+
     def freeze(self) -> None:
         """Fix the random stream and the data of a call whose arguments, and so its runtime, come later."""
         if self._streams is not None:
@@ -157,7 +162,7 @@ class PreparedFunction:
             self._orders = set_orders(self._sent.bound, self._sent.code.values(), self._searched)
         self._check_code(self._sent.code.values())
         self.freeze()
-        return self._sent.pin() if items else set()
+        return self._sent.pin() if items else set(map(id, self.objects))
 
     def call(
         self,

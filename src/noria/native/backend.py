@@ -281,7 +281,9 @@ class NativeBackend:
             return MapPlan(start, sys.maxsize)
         if chunksize is not None or not self.native.may_group:
             return MapPlan(start, lambda: meter.window(self._widen(WINDOW)))
-        return MapPlan(start, window, lambda: sizes.take(meter.calls_max), note, sizes.last_size)
+        return MapPlan(
+            start, window, lambda: sizes.take(meter.calls_max), note, sizes.last_size, (), sizes.full_seconds
+        )
 
     def _chunk_sizes(self, kind: Hashable, count: int) -> ChunkSizer:
         costs = self.calls.costs_of(kind, count)

@@ -4,7 +4,7 @@ A program that uses a process pool relies on more than the results: `imap` retur
 callbacks run one at a time, and a failed item does not end an iterator. `Pool` therefore has the two threads
 of the standard pool:
 
-- The **task thread** starts the calls of the asynchronous maps, one map after the other. It also runs the
+- The **task thread** starts the calls of the asynchronous maps, one map after the other. It waits for the
   generators of `imap`, which may block. A synchronous map starts its calls in the caller's thread.
 - The **result thread** completes the results and runs their callbacks. The executor's own threads only post
   to it, so no code of the user can stall a job.
@@ -14,6 +14,7 @@ A map is a `MapFeeder` (`feeding.py`), which hands the outcome of each group of 
 `PoolIterator` (`results.py`). `differences.py` warns where a process pool would have computed something else.
 
 `delivery.py` knows the unfinished tasks, and `threads.py` has the class of both threads.
+`waiting_calls.py` turns many ``apply_async`` calls into a map.
 
 Terms:
 
@@ -26,7 +27,7 @@ Terms:
   outcome is a `Chunk`: the values up to the first failed call, and that call's error.
 - A *unit* is one run in a sandbox or a jail. A group is one unit, unless its calls cannot run together.
 
-Every task ends exactly once: it completes when all its groups are delivered, or it is abandoned by
+Every task ends exactly once: it completes when all its calls are delivered, or it is abandoned by
 ``terminate`` or Ctrl-C. Abandoning a task stops its calls, because the user would pay for results that nobody
 reads.
 """

@@ -12,6 +12,7 @@ from noria.client.maps.chunks import Chunk
 from noria.pool.differences import RemoteResultCheck
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
+from noria.pool.waiting_calls import CallLine
 
 
 @dataclass(slots=True, eq=False)
@@ -26,17 +27,17 @@ class PoolTask:
         The function's name, and what gets the outcomes.
     stop
         Stops the task's calls.
-    groups, delivered
-        The number of its groups of calls, None until all have started; and how many have ended.
+    calls, delivered
+        The number of its calls, None until all have started; and how many have ended.
     stops_at_error
         Whether a failed call stops the others.
     """
 
     pool: object
     name: str
-    receiver: PoolResult[Any] | PoolIterator[Any]
+    receiver: PoolResult[Any] | PoolIterator[Any] | CallLine
     stop: Callable[[], object]
-    groups: int | None = None
+    calls: int | None = None
     delivered: int = 0
     stops_at_error: bool = False
 
@@ -66,13 +67,13 @@ class ResultDelivery:
         task.stop()
         raise ValueError("Pool not running")
 
-    def deliver(self, task: PoolTask, number: int, outcome: Chunk) -> None:
-        """Pass on the outcome of one of a task's groups."""
-        self.thread.post(partial(self._deliver, task, number, outcome))
+    def deliver(self, task: PoolTask, positions: range, outcome: Chunk) -> None:
+        """Pass on the outcome of some of a task's calls."""
+        self.thread.post(partial(self._deliver, task, positions, outcome))
 
-    def expect(self, task: PoolTask, groups: int) -> None:
-        """Let a task end when so many groups have been delivered."""
-        self.thread.post(partial(self._expect, task, groups))
+    def expect(self, task: PoolTask, calls: int) -> None:
+        """Let a task end when so many calls have been delivered."""
+        self.thread.post(partial(self._expect, task, calls))
 
     def abandon(self, task: PoolTask) -> None:
         """Stop a task, unless it has ended."""
@@ -93,7 +94,7 @@ class ResultDelivery:
             self.thread.join()
         return self._has_stopped
 
-    def _deliver(self, task: PoolTask, number: int, outcome: Chunk) -> None:
+    def _deliver(self, task: PoolTask, positions: range, outcome: Chunk) -> None:
         if task not in self._tasks:
             return
         values, error = outcome
@@ -103,20 +104,20 @@ class ResultDelivery:
             # A filter has turned the warning into an error, which replaces the values.
             error = refusal
             outcome = [], error
-        task.receiver.receive(number, outcome)
-        task.delivered += 1
+        task.receiver.receive(positions, outcome)
+        task.delivered += len(positions)
         if error is not None and task.stops_at_error:
             task.stops_at_error = False
             task.stop()
         self._complete_if_done(task)
 
-    def _expect(self, task: PoolTask, groups: int) -> None:
-        task.groups = groups
+    def _expect(self, task: PoolTask, calls: int) -> None:
+        task.calls = calls
         self._complete_if_done(task)
 
     def _complete_if_done(self, task: PoolTask) -> None:
         # The task leaves first, because its callback may terminate the pool.
-        if task.delivered == task.groups and self._remove(task):
+        if task.delivered == task.calls and self._remove(task):
             task.receiver.complete()
             self._end_if_idle()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from types import FunctionType
 from typing import Any
 
@@ -11,6 +12,8 @@ from noria.client.dispatch.options import FREE, JAILS
 from noria.client.job.corrections import refuse_audit
 from noria.client.trust import LocalTrust
 from noria.functions.capture.large.repeats import share_objects
+from noria.functions.capture.state.changeable import FIXED
+from noria.native.backend import NativeBackend
 from noria.native.opening import AnyExecutor, chosen_kind, open_executor
 from noria.primitives.errors import InvalidOption
 from noria.work.guest.encoder import SCALARS
@@ -72,6 +75,28 @@ def separates_parts(executor: AnyExecutor, function: object, arguments: tuple[ob
     if dispatcher_of(executor).backend.kind not in JAILS or type(function) is FunctionType:
         return False
     return not SCALARS.issuperset(map(type, arguments)) and share_objects([arguments, (function,)])
+
+
+def streams_chunks(executor: AnyExecutor, function: object) -> bool:
+    """Return whether short calls of ``imap`` may share units.
+
+    Timing shapes such chunks, so a resumed run could not seek their units at the miners, and they would tell
+    a miner about confidential calls.
+    """
+    backend = dispatcher_of(executor).backend
+    if backend.default_chunksize(0) or backend.calls.run is not None or backend.calls.files.is_confidential:
+        return False
+    if isinstance(backend, NativeBackend):
+        # As in a process pool, this limit counts single items.
+        return not backend.native.units_per_process
+    # A process pool gives each call new bound values, but the calls of a sandbox's unit may share them.
+    return _is_fixed(function)
+
+
+def _is_fixed(value: Any) -> bool:
+    if type(value) is partial:
+        value = value.func, *value.args, *value.keywords.values()
+    return all(map(_is_fixed, value)) if type(value) is tuple else type(value) in (*FIXED, type)
 
 
 def finishes_failed_maps(executor: AnyExecutor) -> bool:

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 
 from noria.client.dispatch.backend import Items
 from noria.client.dispatch.labels import function_name
+from noria.client.dispatch.network_backend import NetworkBackend
 from noria.client.dispatch.unread_errors import UnreadErrors
 
 # Its exit hook waits for all calls. Hooks run in reverse order, so ours terminates the pools before that.
@@ -40,6 +41,7 @@ from noria.pool.differences import ForkedVariables
 from noria.pool.feeding import MapFeeder, outcome_of
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
+from noria.pool.waiting_calls import CallLine, WaitingCalls
 from noria.primitives.concurrency.interpreter_exit import interruptible
 from noria.primitives.voice import warn
 
@@ -137,6 +139,10 @@ class Pool(multiprocessing.pool.Pool):
         self._dispatcher = executors.dispatcher_of(self.executor)
         self._backend = self._dispatcher.backend
         self._backend.serve_pool(maxtasksperchild, ForkedVariables(initializer).watch)
+        self._counts_tasks = maxtasksperchild is not None
+        self._waiting = (
+            WaitingCalls(self._backend.sandbox) if isinstance(self._backend, NetworkBackend) else None
+        )
         self._owner = os.getpid()
         self._task_thread = SerialThread("noria-pool-tasks")
         self._delivery = ResultDelivery()
@@ -160,9 +166,21 @@ class Pool(multiprocessing.pool.Pool):
         error_callback: ErrorCallback | None = None,
     ) -> PoolResult[T]:
         """Schedule ``func(*args, **kwds)``. It raises at once if the call cannot be sent."""
+        self._check_running()
         result = self._result(func, callback, error_callback, is_single=True)
-        self._start_call(func, args, kwds, result)
+        given = tuple(args)
+        waiting = self._waiting if self._waiting and not kwds and self._streams(func) else None
+        if not (waiting and waiting.add(func, given, result, partial(self._start_line, func))):
+            self._start_call(func, given, kwds, result)
         return result
+
+    def _streams(self, func: Callable[..., Any]) -> bool:
+        return not self._counts_tasks and executors.streams_chunks(self.executor, func)
+
+    def _start_line(self, func: Callable[..., Any], line: CallLine) -> None:
+        # The task thread may be busy with an `imap` that waits for these results.
+        _, feed = self._prepare(func, line.items, None, line)
+        threading.Thread(target=feed, name="noria-pool-line", daemon=True).start()
 
     def _start_call(
         self, func: Callable[..., Any], args: Iterable[Any], kwds: Mapping[str, Any], result: PoolResult[Any]
@@ -176,10 +194,10 @@ class Pool(multiprocessing.pool.Pool):
             positional = (func, *positional)
         # `is_seen` is false because the user never gets this future, so it cannot keep the call's files.
         future = self._dispatcher.submit(sent, positional, dict(kwds), is_seen=False)
-        task = PoolTask(self, function_name(func), result, future.stop, groups=1)
+        task = PoolTask(self, function_name(func), result, future.stop, calls=1)
         self._delivery.add(task)
         deliver = self._delivery.deliver
-        future.add_done_callback(lambda done: deliver(task, 0, outcome_of(done)))
+        future.add_done_callback(lambda done: deliver(task, range(1), outcome_of(done)))
         return task
 
     # ------------------------------------------------------------ maps
@@ -221,13 +239,16 @@ class Pool(multiprocessing.pool.Pool):
         return result
 
     def imap(
-        self, func: Callable[[Any], T], iterable: Iterable[Any], chunksize: int | None = 1
+        self, func: Callable[[Any], T], iterable: Iterable[Any], chunksize: int | None = None
     ) -> PoolIterator[T]:
-        """Yield ``func(item)`` in the order of the items. A thread consumes them as earlier calls end."""
+        """Yield ``func(item)`` in the order of the items. A thread consumes them as earlier calls end.
+
+        By default, short calls share units, and those beside a long or a failed call may run twice.
+        """
         return self._imap(func, iterable, chunksize, is_ordered=True)
 
     def imap_unordered(
-        self, func: Callable[[Any], T], iterable: Iterable[Any], chunksize: int | None = 1
+        self, func: Callable[[Any], T], iterable: Iterable[Any], chunksize: int | None = None
     ) -> PoolIterator[T]:
         """Act like `imap`, but yield the results as they arrive."""
         return self._imap(func, iterable, chunksize, is_ordered=False)
@@ -263,7 +284,8 @@ class Pool(multiprocessing.pool.Pool):
         # paid. Any other iterable may be endless.
         is_collection = type(iterable) in COLLECTIONS or isinstance(iterable, Set)
         items = list(zip(iterable)) if is_collection else ((item,) for item in iterable)
-        task, feed = self._prepare(func, items, 1 if chunksize is None else chunksize, results)
+        size = 1 if chunksize is None and not self._streams(func) else chunksize
+        task, feed = self._prepare(func, items, size, results)
         results.stop = partial(self._delivery.abandon, task)
         self._task_thread.post(feed)
         return results
@@ -273,7 +295,7 @@ class Pool(multiprocessing.pool.Pool):
         func: Callable[..., Any],
         items: Items | Iterator[tuple[Any, ...]],
         chunksize: int | None,
-        receiver: PoolResult[Any] | PoolIterator[Any],
+        receiver: PoolResult[Any] | PoolIterator[Any] | CallLine,
         *,
         is_awaited: bool = False,
     ) -> tuple[PoolTask, Callable[[], None]]:
@@ -288,8 +310,11 @@ class Pool(multiprocessing.pool.Pool):
             # As an argument, the function is copied together with the others.
             sent = operator.call
             items = [(func, *item) for item in items]
-        ready = self._dispatcher.prepare_map(sent, items, chunksize, is_awaited=is_awaited)
         stretches = receiver._stretches if isinstance(receiver, PoolResult) else None
+        is_streamed = stretches is None and chunksize is None
+        ready = self._dispatcher.prepare_map(
+            sent, items, chunksize, is_awaited=is_awaited, is_streamed=is_streamed
+        )
         feeder = MapFeeder(ready, self._dispatcher.calls, stretches, is_chunked=chunksize != 1)
         task = PoolTask(self, function_name(func), receiver, feeder.stop)
         self._delivery.add(task)

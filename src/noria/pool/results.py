@@ -101,14 +101,14 @@ class PoolResult(multiprocessing.pool.AsyncResult[T]):
         value: T = self._result
         return value
 
-    def receive(self, number: int, outcome: Chunk) -> None:
+    def receive(self, positions: range, outcome: Chunk) -> None:
         """Take the outcome of a group of calls."""
-        self._outcomes[number] = outcome
+        self._outcomes[positions.start] = outcome
         self._unseen.note(outcome[1])
 
     def complete(self) -> None:
         """Join the outcomes in the order of their items, and run the callback."""
-        outcomes = [self._outcomes.pop(number) for number in sorted(self._outcomes)]
+        outcomes = [self._outcomes.pop(first) for first in sorted(self._outcomes)]
         errors = [error for _, error in outcomes if error is not None]
         try:
             if errors:
@@ -167,8 +167,8 @@ class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ign
         self._thread = thread
         self._is_ordered = is_ordered
         self._changed = threading.Condition()
-        self._early: dict[int, Chunk] = {}
-        """The outcomes that have arrived before those of earlier items."""
+        self._early: dict[int, tuple[int, Chunk]] = {}
+        """The outcomes that have arrived before those of earlier items, each after its number of calls."""
         self._passed = 0
         self._unread: deque[tuple[Any, Exception | None]] = deque()
         self._is_complete = False
@@ -198,15 +198,15 @@ class PoolIterator(multiprocessing.pool.IMapIterator, Iterator[T]):  # type: ign
 
     __next__ = next
 
-    def receive(self, number: int, outcome: Chunk) -> None:
+    def receive(self, positions: range, outcome: Chunk) -> None:
         """Take the outcome of a group of calls."""
         self._unseen.note(outcome[1])
         with self._changed:
             # Without an order, each outcome takes the next free place, and so is passed on at once.
-            self._early[number if self._is_ordered else self._passed] = outcome
+            self._early[positions.start if self._is_ordered else self._passed] = len(positions), outcome
             while self._passed in self._early:
-                values, error = self._early.pop(self._passed)
-                self._passed += 1
+                calls, (values, error) = self._early.pop(self._passed)
+                self._passed += calls
                 self._unread.extend((value, None) for value in values)
                 if error is not None:
                     self._unread.append((None, _as_from_process_pool(error)))

@@ -91,6 +91,8 @@ class MapPlan:
         Without a ``chunksize``: returns the fewest calls for each part of a chunk that has stopped early.
     held
         The ids of the objects that are sent with the function, if the items can refer to them.
+    seconds
+        Without a ``chunksize``: returns the planned time of a full chunk.
     """
 
     start: Callable[[MapUnit], Future[Any]]
@@ -99,6 +101,7 @@ class MapPlan:
     note: Callable[[int, Any], None] = lambda _calls, _future: None
     last_size: Callable[[], int] = lambda: 1
     held: Container[int] = ()
+    seconds: Callable[[], float] = lambda: 0.0
 
 
 class ExecutorBackend(Protocol[F_co]):

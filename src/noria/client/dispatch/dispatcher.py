@@ -16,8 +16,9 @@ from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.logs.standard_output import ScriptOutput, UnitPrints
 from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.chunk_sizes import STREAMED_MAX
 from noria.client.maps.chunks import ChunkFuture, equal_ranges
-from noria.client.maps.item_copies import copied_items
+from noria.client.maps.item_copies import copied_items, small_copy
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
 from noria.client.notebook.futures import ShownFuture
@@ -150,11 +151,13 @@ class CallDispatcher(Generic[F]):
         chunksize: int | None,
         *,
         is_awaited: bool = False,
+        is_streamed: bool = False,
     ) -> PreparedMap:
         """Copy a map's function and group its calls, but start none.
 
         `items` is a new list of the arguments of all calls, or an iterator that the groups consume.
         Listed items are copied, unless the map `is_awaited` by its caller, who then cannot change them.
+        A map that `is_streamed` has neither a `chunksize` nor ``resume``; see `noria.pool.feeding`.
         """
         known = items if isinstance(items, list) else []
         plan = self._backend.plan_map(fn, known, chunksize)
@@ -164,13 +167,17 @@ class CallDispatcher(Generic[F]):
         is_lazy = isinstance(items, Iterator)
         output = self._script_output()
         units = MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy, output)
-        groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
+        if is_streamed:
+            copy = partial(small_copy, held=plan.held) if is_lazy else None
+            groups = files.groups(lambda: min(plan.size(), STREAMED_MAX), copy)
+        else:
+            groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
         start, groups = self._route(fn, units, known, groups)
         # The groups read this list later. Resume keys come from the originals, as those of `submit` do.
         if not is_awaited:
             known[:] = copied_items(known, plan.held)
         self.calls.counter.expect(len(known))
-        return PreparedMap(start, groups, plan.window, is_lazy)
+        return PreparedMap(start, groups, plan.window, is_lazy, units if is_streamed else None)
 
     def _route(
         self, fn: Callable[..., Any], units: MapUnits, known: Items, groups: Iterator[Group]
@@ -193,12 +200,15 @@ class PreparedMap:
         See `MapPlan`.
     is_lazy
         Whether the groups consume the user's iterator.
+    streamed
+        If the map is streamed, its groups start through `MapUnits.attempt` of this object instead.
     """
 
     start: StartGroup
     groups: Iterator[Group]
     window: int | Callable[[], int]
     is_lazy: bool
+    streamed: MapUnits | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,6 +246,15 @@ class MapUnits:
         if self.is_lazy:
             self.calls.counter.expect(len(items))
         self.calls.counter.end(len(items))
+
+    def attempt(self, group: Group, lot: SeatLot, *, is_rest: bool) -> ChunkFuture:
+        """Start a streamed chunk, whose calls the caller counts. It `is_rest` if they have had a unit."""
+        first, items = group
+
+        def start(some: Items, /, **_: bool) -> Any:
+            return self._unit(some, first, lot, is_next=is_rest)
+
+        return ChunkFuture(items, start, self.plan.note, is_streamed=True)
 
     def _chunk(self, items: Items, first: int, earlier_lot: SeatLot | None = None) -> ChunkFuture:
         """Start calls as one unit, which becomes several if they cannot run together."""

@@ -144,6 +144,7 @@ class NetworkBackend:
             # The number of a chunk's parts would depend on the miners' timing, so the lot allows only one.
             lambda: CHUNK_MAX if self._job.thread.is_lot else sizer.last_size(),
             held,
+            sizer.full_seconds,
         )
 
     def _sizer(self, function: PreparedFunction, items: Items) -> ChunkSizer:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
+from functools import partial
 from itertools import groupby
 from typing import Any, NamedTuple, TypeAlias
 
@@ -13,6 +14,7 @@ from noria.client.files.inputs.snapshot import Mounts, Snapshot
 from noria.client.files.renaming import UNCHANGED, Renaming
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.mapping import Group, chunked, numbered
+from noria.client.maps.reading import CopyItem, read_ahead
 from noria.work.files.source import FolderSource
 from noria.work.guest.encoder import SCALARS
 
@@ -55,9 +57,11 @@ class MapFiles:
             self._snapshot = files.snapshot()
             self._calls = self._attach_all(calls) if isinstance(calls, list) else self._attach_lazily(calls)
 
-    def groups(self, size: Callable[[], int]) -> Iterator[Group]:
-        """Yield the calls in groups of at most `size`."""
-        for first, calls in numbered(chunked(self._calls, lambda: 1 if self._has_folder else size())):
+    def groups(self, size: Callable[[], int], copy: CopyItem | None = None) -> Iterator[Group]:
+        """Yield the calls in groups of at most `size`. With `copy`, none waits for a slow iterator."""
+        # The iterator may write its next item into the files of this one, so such a call starts first.
+        cut = partial(read_ahead, lambda call: None if self._own else copy(call)) if copy else chunked
+        for first, calls in numbered(cut(self._calls, lambda: 1 if self._has_folder else size())):
             if len(calls) == 1 or not self._own:
                 yield first, calls
                 continue

@@ -37,6 +37,8 @@ FUEL_PER_SECOND: Final = 1e10
 """Assumed speed if miners report no running times."""
 FUEL_PER_SECOND_BOUNDS: Final = (1e9, 4e10)
 CHUNK_MAX: Final = 4096
+STREAMED_MAX: Final = 256
+"""The calls of a chunk of ``imap``. So many single units take about as long as the wait for a long call."""
 WINDOW_UNKNOWN: Final = 8
 WINDOW: Final = 256
 """The number of queued or running units of a map: before the first measurement, and at most."""

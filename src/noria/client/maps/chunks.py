@@ -115,6 +115,8 @@ class ChunkFuture(Future[Chunk]):
         Called before each unit starts, with the position of its first call in `calls`.
     is_fixed
         Whether a unit returns only a list of results. An error other than size then replaces all results.
+    is_streamed
+        Whether it ends instead of continuing or splitting, and so leaves the remaining calls to its owner.
     hand_on
         Gets the calls that a unit has left undone, and the position of the first. It may start them as
         several chunks, and returns these. Otherwise the calls continue here, in one unit at a time.
@@ -128,10 +130,12 @@ class ChunkFuture(Future[Chunk]):
         on_position: Callable[[int], None] = lambda _: None,
         *,
         is_fixed: bool = False,
+        is_streamed: bool = False,
         hand_on: Callable[[list[Arguments], int], list[ChunkFuture]] = lambda _calls, _position: [],
     ) -> None:
         super().__init__()
         self._is_fixed = is_fixed
+        self._is_streamed = is_streamed
         self._start_unit = in_this_context(start)
         self._hand_on = in_this_context(hand_on)
         self._parts: list[ChunkFuture] = []
@@ -152,6 +156,11 @@ class ChunkFuture(Future[Chunk]):
         self._write_last: Callable[[], bool] = lambda: True
         """Writes the standard output of that call."""
         self._next()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a miner has the present unit."""
+        return (inner := self._inner) is not None and inner.running()
 
     def cancel(self) -> bool:
         """Cancel the calls if no miner has them yet."""
@@ -215,17 +224,23 @@ class ChunkFuture(Future[Chunk]):
 
     def _may_split(self, calls: list[Arguments], error: BaseException, *curable: type) -> bool:
         is_too_large = isinstance(error, ArchiveTooLarge | TooMuchPrinted) or is_too_much(error)
-        is_curable = isinstance(error, curable) or is_unallowed(error)
+        is_curable = self._is_streamed or isinstance(error, curable) or is_unallowed(error)
         return len(calls) > 1 and (is_too_large or (not self._is_fixed and is_curable))
 
     def _split(self, calls: list[Arguments], parts: int, failed: AnyNetworkFuture | None = None) -> None:
         if failed is not None:
             failed._keep_calls(slice(0))
+        if self._is_streamed:
+            self._end(None)
+            return
         self._left[:0] = [calls[start:end] for start, end in equal_ranges(len(calls), parts)]
         self._next()
 
     def _ended(self, calls: list[Arguments], inner: Any) -> None:
         if inner.cancelled():
+            if self._is_streamed and self._is_stopping and len(calls) > 1:
+                # The owner starts these calls again, and they then get rows of their own.
+                inner._keep_calls(slice(0))
             self._end_cancelled()
             return
         error = inner.exception()
@@ -246,7 +261,7 @@ class ChunkFuture(Future[Chunk]):
                 return
             inner._keep_calls(slice(len(results)))
             self._results += results
-            rest = calls[len(results) :]
+            rest = [] if self._is_streamed and self._last_error is None else calls[len(results) :]
             if rest and not has_raised and self._share_out(rest):
                 return
             if rest:

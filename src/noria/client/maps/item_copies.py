@@ -47,6 +47,8 @@ from noria.work.science_forms import shared_form
 
 MEMORY_BYTES_MAX: Final = 32 << 20
 """Further arrays go to temporary files. This much adds little to the memory of a map's window."""
+SMALL_BYTES: Final = 64 << 10
+"""A larger item of an iterator is not copied, because each copy of a shared value would be sent anew."""
 FILE_BYTES: Final = 256 << 20
 """Arrays share files of this size, because each file takes a descriptor until its last array is sent."""
 PAGE_BYTES: Final = 4096
@@ -73,6 +75,19 @@ def copied_items(items: list[tuple[Any, ...]], held: Container[int]) -> list[tup
         return items
     with closing(_ArrayCopier()) as arrays:
         return list(map(_ItemCopier(held, arrays).item, items))
+
+
+def small_copy(item: tuple[Any, ...], held: Container[int]) -> tuple[Any, ...] | None:
+    """Return a copy of an iterator's item; None if it has none, is large, or holds a `held` object."""
+    if SCALARS.issuperset(map(type, item)):
+        return item
+    with closing(_ArrayCopier()) as arrays, suppress(ValueNotStored):
+        copier = _ItemCopier((), arrays)
+        made = copier.item(item)
+        size = max(arrays._bytes, sum(map(sys.getsizeof, copier._copies.values())))
+        if made is not item and size <= SMALL_BYTES and not any(key in held for key in copier._copies):
+            return made
+    return None
 
 
 class _ItemCopier:

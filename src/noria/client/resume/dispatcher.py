@@ -125,7 +125,7 @@ def _values(arguments: Arguments) -> list[object]:
     return [*positional, *named.values()]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class _ReusedGroup:
     """The finished `MapFuture` of a group of reused calls. A real future is twenty times as large."""
 
