@@ -82,7 +82,7 @@ async def list_jobs(visitor: Visitor, before: CountArg = _NO_ROW, count: CountAr
 async def find(visitor: Visitor, number: CountArg) -> dict[str, Any] | None:
     """Return the id and the chain of the latest job with this number."""
     stored = await _read(lambda journal: journal.find(number))
-    return stored and {"id": stored.id, "genesis_root": format_data(stored.chain)}
+    return None if stored is None else {"id": stored.id, "genesis_root": format_data(stored.chain)}
 
 
 @registry.method("jobs_show", nullable(an_object("Job")))
