@@ -14,6 +14,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from types import TracebackType
 from typing import Literal, Self, Unpack
@@ -35,6 +36,7 @@ from noria.client.job.programs import Program, given_program
 from noria.client.job.settings import JobOptions, amount_of, settings_of
 from noria.client.job.setup import runtime_name
 from noria.client.job.verified import FUEL_LIMIT_LONG, WINDOW, VerifiedJob
+from noria.client.linger.option import linger_of
 from noria.client.maps.mapping import check_arguments
 from noria.client.network_futures import NetworkFuture
 from noria.client.progress import console_for
@@ -76,7 +78,7 @@ class ProgramExecutor:
         The files that every unit gets, and the folder for those that it writes; see `docs/guide/files.md`.
     writes
         The files and folders that units write. They return to the same paths, and replace older files.
-    options
+    linger, options
         The options of `noria.Executor`: ``node``, ``replicas``, ``confidence``, ``max_price`` and so on.
         Those for Python functions, such as ``resume``, and unknown ones are ignored with a warning.
 
@@ -103,6 +105,7 @@ class ProgramExecutor:
         *,
         progress: bool | None = None,
         developer: Address | str | None = None,
+        linger: str | float | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         writes: Iterable[AnyPath] | None = None,
@@ -121,6 +124,7 @@ class ProgramExecutor:
         settings = settings_of(
             budget, options, program=given, developer=developer, warns_of_waits=console is None
         )
+        settings = replace(settings, linger_seconds=linger_of(linger, settings))
         self._name = given.name
         self._job = VerifiedJob(settings, console, self._files)
         self._job_thread = self._job.thread

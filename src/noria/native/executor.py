@@ -46,6 +46,7 @@ from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobOptions, JobThreadSettings, amount_of, settings_of
+from noria.client.linger.option import linger_of
 from noria.client.logs.standard_output import Logs
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
@@ -220,6 +221,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         deadline: float | None = None,
         detach: str | float | None = None,
         patience: float | None = None,
+        linger: str | float | None = None,
         packages: Iterable[str] = (),
         conda: CondaOption | None = None,
         progress: bool | None = None,
@@ -285,7 +287,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         settings = replace(settings, may_grow=not miners, may_lower_budget=budget is None and not detach)
         settings = replace(settings, has_default_budget=budget is None, max_workers=max_workers)
         check_limit(settings.max_running, settings.choice.replicas, is_detached=detach is not None)
-        settings = replace(settings, labels=listed_labels(labels))
+        linger_seconds = linger_of(linger, settings, is_detached=detach is not None)
+        settings = replace(settings, labels=listed_labels(labels), linger_seconds=linger_seconds)
         header = per_call.header()
         seconds = detach_seconds(detach, resume, header.seconds, replicas, deadline)
         project = choose_project(mirror, self._saw_project(resume))

@@ -45,6 +45,7 @@ from noria.native.job.recruiting import LateHiring
 from noria.native.job.runner import NativeJob
 from noria.native.job.watchdog import QUEUE_SECONDS, WARN_SECONDS
 from noria.native.logs import native_publisher
+from noria.native.matchmaking.adoption import reason_against_miners
 from noria.native.matchmaking.opening_record import OpeningRecord
 from noria.native.matchmaking.opening_wait import Answers, OpeningWait, require_units
 from noria.native.matchmaking.search import (
@@ -140,7 +141,7 @@ class NativeJobThread(JobThread):
     for a group's machines that sleep. The job hires only miners that allow all of `connect`, the canonical
     destinations of its calls.
 
-    It inherits the funding, the guard and the shutdown, and overrides these hooks of `JobThread`:
+    It inherits the funding, the guard, lingering and the shutdown, and overrides these hooks of `JobThread`:
 
     - `_find_program` returns a fixed program, because native calls need no runtime from the chain.
     - `_new_logs` keeps reports out of the logs, and does not treat a later attempt as a repetition, because
@@ -345,9 +346,16 @@ class NativeJobThread(JobThread):
         kept = {unit for offer in offers.values() for unit in offer.machine.kept}
         has_kept_units = bool(kept) and any(each.unit_id in kept for each in self._early)
         call = call_of(first)
-        config = native_config(config, offers, call, unfit, has_kept_units=has_kept_units)
+        directed = partial(
+            native_config, offers=offers, call=call, unfit=unfit, has_kept_units=has_kept_units
+        )
+        chain = self._connected.job_contract(self.wallet)
+        objection = partial(reason_against_miners, directed(config), offers, call, chain, transport)
+        adopted = await self._adopt(directed(config), chain, objection)
+        # The funding may have lowered the budget.
+        config = adopted or directed(replace(config, plan=replace(config.plan, budget=self.settings.budget)))
         job = NativeJob(
-            self._connected.job_contract(self.wallet),
+            chain,
             transport,
             config,
             {miner: offer.machine for miner, offer in offers.items()},
@@ -361,6 +369,8 @@ class NativeJobThread(JobThread):
             survey=self._software,
             ask_offer=self._ask_offer,
         )
+        if self._lingering is not None:
+            self._lingering.attach(job)
         self._threads.deliver(self.on_hired)
         return job, config
 

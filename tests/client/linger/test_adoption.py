@@ -239,5 +239,5 @@ async def test_the_receipts_of_all_programs_outlast_their_network(world, monkeyp
     monkeypatch.setenv("NORIA_JOBS", str(world.journal.path))
     await world.kind.run(2)
     world.journal.mark_deleted(world.chain.genesis_root)
-    assert len(logs._receipts(1, None)[0]) == 3
+    assert sum(len(world.journal.receipts(job.id)) for job in logs._jobs(world.journal, 1)[0]) == 3
     assert {job_values(row)["state"] for row in world.journal.jobs()} == {"deleted"}

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria import EnclaveRule, Executor
+from noria import EnclaveRule, Executor, NativeExecutor
 from noria.client.job.settings import settings_of
 from noria.client.linger.option import linger_of, seconds_on
 from noria.primitives.errors import InvalidOption
@@ -53,6 +53,11 @@ def test_an_exclusion_turns_the_default_off_and_refuses_the_option(options, monk
     assert seconds(**options) == 0
     with pytest.raises(InvalidOption, match="cannot work with"):
         seconds(5, **options)
+
+
+def test_a_detached_job_refuses_the_option(tmp_path):
+    with pytest.raises(InvalidOption, match="cannot work with detach"):
+        NativeExecutor(linger=5, detach="1d", resume=tmp_path, node=str(tmp_path))
 
 
 @pytest.mark.parametrize("linger", [-1, 3601, float("nan"), True, "2h", "soon"])

@@ -1,6 +1,8 @@
 """`NativeJobThread` on a local network: whom it hires, and what the job commands say afterwards."""
 
 import json
+import os
+import re
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -20,6 +22,7 @@ from noria.native.project.choice import NO_CONSENT, NO_GROUP
 from noria.native.thread import NOT_OPEN, NativeJobThread
 from noria.primitives.addresses import parse_address
 from tests.cli.command import noria, unwrapped
+from tests.cli.terminal import on_a_terminal
 from tests.client.runtime import python_runtime
 from tests.client.state_script import SCRIPT, SECONDS, run_script
 from tests.market.requester.fakes import content_of
@@ -118,6 +121,53 @@ def test_a_member_gets_its_files_and_every_summary_says_not_verified(tmp_path):
         with thread as opened, pytest.raises(NoMachine, match="noria network admit"):
             run(opened, CALL)
         assert opened.view().job is None
+
+
+@pytest.fixture
+def guards(monkeypatch):
+    """Let jobs linger, and close them afterwards, which ends their guards."""
+    monkeypatch.delenv("NORIA_JOB_GUARD")
+    monkeypatch.delenv("NORIA_LINGER", raising=False)
+    yield
+    for job in json.loads(noria("job", "list", "--json").stdout)["jobs"]:
+        if job["state"] == "lingering":
+            assert noria("job", "cancel", str(job["job"])).returncode == 0
+
+
+def count_calls():
+    """Return how many calls this process has had."""
+    os.calls = getattr(os, "calls", 0) + 1
+    return os.calls
+
+
+def lingering_run():
+    with NativeExecutor("10 NOR", time_limit=60, linger=600, progress=False) as executor:
+        future = executor.submit(count_calls)
+        assert future.result() == 1
+    view = executor.stats()
+    assert (view.state, int(view.spent)) == ("lingering", future.cost)
+    return view
+
+
+@pytest.mark.usefixtures("guards")
+def test_a_second_script_adopts_the_job_with_new_processes_unless_a_miner_has_ended_it():
+    first, second = lingering_run(), lingering_run()
+    assert (second.job, second.spent_earlier) == (first.job, first.spent)
+    config = os.environ["NORIA_NODE"] + "/node-1.toml"
+    assert noria("miner", "end-job", str(first.job), "--config", config).returncode == 0
+    assert lingering_run().job == first.job + 1
+
+
+@pytest.mark.usefixtures("guards")
+@pytest.mark.parametrize("words", ["--native --time-limit 1min -- echo done", "echo.wasm --input input"])
+def test_job_run_lingers_at_a_terminal(words, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "echo.wasm").write_bytes(ECHO)
+    (tmp_path / "input").write_text("done")
+    arguments = ["run", "--budget", "10 NOR", "--miners", "1", "--replicas", "1", *words.split()]
+    texts = [on_a_terminal(*arguments, environment={}, command="job")[1] for _ in range(2)]
+    first, second = (re.findall(r"job (\d+) is lingering: 1 unit", unwrapped(text)) for text in texts)
+    assert first == second != [], texts
 
 
 @pytest.mark.soak

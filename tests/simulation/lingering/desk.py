@@ -7,9 +7,11 @@ from dataclasses import dataclass, field
 
 from noria.account.jobs import closing as cancelling
 from noria.account.providers.rpc_access import RpcAccess
+from noria.jail.protocol.calls import Call
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.market.requester.status import JobView
+from noria.native.job.runner import NativeJob
 from noria.node.services.market_access import NodeAccess
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
@@ -33,9 +35,10 @@ WALLET_WEI = 4_000 * COST
 
 @dataclass(frozen=True)
 class Market:
-    """How many miners the chain has. It is a story's first step."""
+    """How many miners the chain has, and which tier the scripts use. It is a story's first step."""
 
     miners: int = 2
+    is_native: bool = False
 
 
 @dataclass
@@ -58,7 +61,7 @@ class Turn:
     budget: int
     replicas: int
     numbers: list[int]
-    runner: JobRunner | None = None
+    runner: JobRunner | NativeJob | None = None
     results: list[int] = field(default_factory=list)
     has_shut_down: bool = False
     view: JobView | None = None
@@ -84,9 +87,11 @@ class Desk(User):
     """
 
     def __init__(self, world: World, market: Market) -> None:
+        kind = "native" if market.is_native else "verified"
         super().__init__(
-            world, Sweep("verified", seconds=(), cores=(2,) * market.miners, wallet=WALLET_WEI / LIMIT)
+            world, Sweep(kind, seconds=(), cores=(2,) * market.miners, wallet=WALLET_WEI / LIMIT)
         )
+        self.is_native = market.is_native
         self.turns: list[Turn] = []
         self.closers: list[Program] = []
         self.unguarded: set[Process] = set()
@@ -95,6 +100,7 @@ class Desk(User):
 
     async def prepare(self) -> None:
         await super().prepare()
+        Call.fuel = lambda *_: SANDBOX_FUEL  # A call has one `COST` in both tiers.
         self.guards = simulate_guards(self.world)
         identity.this_machine = lambda: f"laptop boot{self.boots} {HOST_NAMESPACE}"
         cancelling.wallet_of = lambda _: WALLET

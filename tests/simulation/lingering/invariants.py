@@ -15,6 +15,7 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.market.requester.lifecycle.ending import ACTIVE_STATES
 from noria.market.requester.status import LINGERING
+from noria.native.job.runner import NativeJob
 from noria.primitives.keys import PrivateKey
 from tests.hosting.chain import PRICE
 from tests.simulation.jobs import invariants as accounts
@@ -34,10 +35,11 @@ TRUE_WORDS = "what a script says of its job is true"
 
 def watch(desk: Desk) -> None:
     """Check each adoption and each closing as it happens."""
-    run = JobRunner.run
+    kind = NativeJob if desk.is_native else JobRunner
+    run = kind.run
     close = JobContract.close
 
-    async def run_and_check(runner: JobRunner) -> None:
+    async def run_and_check(runner: JobRunner | NativeJob) -> None:
         turn = next(each for each in reversed(desk.turns) if each.program.process is current())
         turn.runner = runner
         # A killed script has not parked its job, so nobody may continue from its totals.
@@ -55,7 +57,7 @@ def watch(desk: Desk) -> None:
             _check_early_closing(desk, turn)
         return await close(contract, number, session_key)
 
-    JobRunner.run = run_and_check
+    kind.run = run_and_check
     JobContract.close = close_and_check
 
 
@@ -99,7 +101,7 @@ def check_last_words(desk: Desk, turn: Turn) -> None:
             for each in _turns_of(desk, turn.key)
             if each is not turn and each.runner.row < turn.runner.row
         ]
-        wei = sum(each.runner.budget.spent for each in earlier)
+        wei = sum(each.runner.lifecycle.budget.spent for each in earlier)
         require(
             int(view.spent_earlier) == wei,
             TRUE_WORDS,

@@ -7,6 +7,7 @@ and the accounts are audited.
 import asyncio
 import random
 from collections.abc import Callable
+from dataclasses import replace
 
 from tests.simulation.jobs import invariants as accounts
 from tests.simulation.jobs.steps import (
@@ -78,13 +79,14 @@ def draw(dice: random.Random) -> list:
         count = dice.choice((0, 0, 1, 1, 2))
         return [step for _ in range(count) for step in (pause(), dice.choice(events)())]
 
-    steps = [market, script(), *(some_events() if dice.random() < 0.3 else []), Wait()]
+    steps = [script(), *(some_events() if dice.random() < 0.3 else []), Wait()]
     for _ in range(dice.randint(1, 3)):
         # The next script often comes just as the guard's time is over.
         steps += [*some_events(), Pause(dice.choice((0, 0, 1, round(linger + dice.uniform(-0.4, 0.2), 2))))]
         steps += [script() for _ in range(dice.choice((1, 1, 2)))]
         steps += [*some_events(), Wait()]
-    return [*steps, *some_events(), Pause(dice.choice((0, 0, linger)))]
+    steps += [*some_events(), Pause(dice.choice((0, 0, linger)))]
+    return [replace(market, is_native=dice.random() < 0.5), *steps]
 
 
 def _events(dice: random.Random, miners: int) -> list[Callable[[], object]]:

@@ -5,8 +5,9 @@ import os
 import signal
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
+from functools import partial
 
-from noria import Executor
+from noria import Executor, NativeExecutor
 from noria.account.jobs.closing import cancel_job
 from noria.bindings.sending import send_transaction
 from noria.client.job import setup
@@ -50,10 +51,14 @@ class Script:
         turn = Turn(program, self.budget * COST, self.miners, [*range(first, first + len(self.seconds))])
         desk.turns.append(turn)
         terms = {"miners": self.miners, "replicas": self.miners, "title": program.process.name}
+        if desk.is_native:
+            terms["miners"] = [each.key.address for each in desk.miners[: self.miners]]
+            # The model of the jails enforces no time limit. This one lets a call reserve ten times its cost.
+            make = partial(NativeExecutor, memory="1 GiB", time_limit=1, output="out")
+        else:
+            make = partial(Executor, choose=self.choose)
         try:
-            with Executor(
-                turn.budget, wallet=WALLET, linger=self.linger, choose=self.choose, **terms
-            ) as executor:
+            with make(turn.budget, wallet=WALLET, linger=self.linger, **terms) as executor:
                 self._call(desk, turn, executor)
         finally:
             turn.has_shut_down = not current().is_dead
@@ -63,9 +68,12 @@ class Script:
             say(f"job {turn.view.job} is {turn.view.state} and has cost {int(turn.view.spent) / COST:g}")
             invariants.check_last_words(desk, turn)
 
-    def _call(self, desk: Desk, turn: Turn, executor: Executor) -> None:
+    def _call(self, desk: Desk, turn: Turn, executor: Executor | NativeExecutor) -> None:
         arguments = map(calls.argument, turn.numbers, self.seconds)
-        futures = [executor.submit(compute, each) for each in arguments]
+        if desk.is_native:
+            futures = [executor.submit_command(["compute", each]) for each in arguments]
+        else:
+            futures = [executor.submit(compute, each) for each in arguments]
         for number, future in zip(turn.numbers, futures, strict=True):
             if error := future.exception():
                 desk._note_error(turn.program, error)

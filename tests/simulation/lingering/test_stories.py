@@ -2,7 +2,7 @@
 
 import itertools
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from unittest.mock import patch
 
 import pytest
@@ -87,6 +87,31 @@ async def each_script_has_its_own_costs_and_none_sends_a_transaction(world):
     desk = await play(world, [*LINGERS, Script((1, 1, 1), linger=5, executors=2), Wait(), Look(look)])
     assert ends(desk) == [(1, "lingering")] * 3
     assert [int(each.view.assignments[0].earned) for each in desk.turns] == [COST, 3 * COST, 3 * COST]
+
+
+async def native_scripts_share_a_job_across_a_restart_and_keep_their_budgets(world):
+    first = Script((1, 1, 1), linger=30, budget=14)
+    steps = [
+        Market(1, is_native=True),
+        first,
+        Wait(),
+        Restart(0, 1),
+        Pause(4),
+        replace(first, seconds=(1,) * 7),
+    ]
+    desk = await play(world, [*steps, Wait()])
+    # A call starts only while the rest of the budget covers its reservation of ten.
+    assert [(each.view.job, len(each.results)) for each in desk.turns] == [(1, 3), (1, 5)]
+    assert errors(desk) == [BudgetSpent] * 2
+    assert await locked_wei(desk) == {1: (14 + 3) * COST}
+
+
+async def a_native_script_with_other_miners_opens_its_own_job(world):
+    scripts = [Script(miners=count, linger=9) for count in (1, 2, 2, 1)]
+    desk = await play(
+        world, [Market(2, is_native=True), *(each for one in scripts for each in (one, Wait()))]
+    )
+    assert [each.view.job for each in desk.turns] == [1, 2, 2, 1]
 
 
 async def an_adopter_can_spend_its_whole_budget_and_no_more(world):
@@ -309,6 +334,8 @@ async def cancel_repeats_a_failed_closing_once_a_block(world):
     "story",
     [
         each_script_has_its_own_costs_and_none_sends_a_transaction,
+        native_scripts_share_a_job_across_a_restart_and_keep_their_budgets,
+        a_native_script_with_other_miners_opens_its_own_job,
         an_adopter_can_spend_its_whole_budget_and_no_more,
         a_wallet_that_cannot_refill_the_job_does_not_adopt_it,
         a_killed_script_gets_its_budget_back_and_a_suspended_one_keeps_its_job,

@@ -77,7 +77,7 @@ def map_on_miners(
 
     def connect() -> Executor:
         try:
-            return Executor(budget=job.budget, runtime=called.runtime, progress=False, linger=0, **options)
+            return Executor(budget=job.budget, runtime=called.runtime, progress=False, **options)
         except ProgramUnknown as error:
             if not called.libraries:
                 raise

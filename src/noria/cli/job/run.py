@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
+from importlib import import_module
 from typing import Annotated, Final, Literal
 
 import typer
@@ -17,6 +19,7 @@ from noria.cli.run.file_options import AllowFlag, FormatOptions, parse_allow
 from noria.cli.shared.command import command
 from noria.cli.shared.node_access import DeveloperOption, amount_option
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
+from noria.primitives.concurrency.collector import collector_paused
 from noria.primitives.errors import BadArgument, OperationError
 
 BUDGET: Final = "2 NOR"
@@ -139,14 +142,14 @@ def run(
     **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 the only unit of a
     program or command failed (see `noria run --help`); 130 interrupted.
     """
+    _import_runners(is_native=native.native)
     from noria.cli.job.local import check_local, run_here
     from noria.cli.job.running import run_job
 
     native.check()
     if native.native:
-        refuse_sandbox_options(
-            files, _sandbox_options(terms, formats, seed, developer) | {"public": public or None}
-        )
+        given = _sandbox_options(terms, formats, seed, developer) | {"public": public or None}
+        refuse_sandbox_options(files, given)
     if local:
         check_local(files, terms, budget=budget, developer=developer, labels=native.labels)
     sweep.check(terms, counts_replicas=native.native and not local)
@@ -169,6 +172,13 @@ def run(
     run_on_miners = partial(run_job, files, wei, options, input_format, developer)
     with _explaining_budget(budget, has_output=files.output is not None, for_programs=for_programs):
         run_on_miners(halt=halt, for_programs=for_programs, as_json=json_output)
+
+
+def _import_runners(*, is_native: bool) -> None:
+    """Import the many modules of a run, so that no collection walks their objects, now or at the exit."""
+    with collector_paused():
+        import_module("noria.cli.native.running" if is_native else "noria.cli.job.running")
+        gc.freeze()
 
 
 def _sandbox_options(

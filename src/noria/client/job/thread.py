@@ -69,6 +69,7 @@ from noria.market.requester.errors import JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.journal_writer import RETRY_SECONDS, WRITE_SECONDS
 from noria.market.requester.lifecycle.job import JobLifecycle
@@ -95,7 +96,7 @@ from noria.work.units.sealing import JobKey
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
-    from noria.client.linger.lingering import LingerHandover
+    from noria.client.linger.lingering import LingerHandover, Objection
 
 CONNECT_SECONDS: Final = 60.0
 TOP_UP_SECONDS: Final = 120.0
@@ -367,17 +368,15 @@ class JobThread:
         return True
 
     async def _run_job(self, tasks: BackgroundTasks) -> None:
-        settings = self.settings
-        connected = self._connected
         try:
             # After a failure, the next unit repeats these steps.
             self._journal = self._journal or JobJournal()
             self._lingering = self._new_lingering(self._journal)
-            # An adopted job already holds its budget. With lingering, `_new_runner` therefore funds the
-            # wallet only if it finds none.
+            # An adopted job already holds its budget. With lingering, `_adopt` therefore funds the wallet
+            # only if it finds none.
             if self._lingering is None:
-                self.settings = replace(settings, budget=await self._fund(settings.budget))
-            self._transport = self._transport or await connected.transport()
+                await self._fund()
+            self._transport = self._transport or await self._connected.transport()
             self._runner, config = await self._new_runner(self._transport, self._journal)
         except Exception as error:
             self._error = error
@@ -397,7 +396,22 @@ class JobThread:
         with closing(self._lingering) if self._lingering else guarded(self.wallet, config, self._journal):
             await self._runner.run()
 
-    async def _fund(self, wanted: Wei) -> Wei:
+    async def _adopt(
+        self, config: JobConfig, chain: JobContract, objection: Objection | None = None
+    ) -> JobConfig | None:
+        """Claim a lingering job and return its configuration, or else fill the wallet for a new one."""
+        if self._lingering is None:
+            return None
+        if (adopted := await self._lingering.claim(config, chain, objection)) is None:
+            await self._fund()
+        if self.settings.budget < config.plan.budget:
+            self._lingering = None  # The next program would ask for the whole budget, and not adopt this job.
+        return adopted
+
+    async def _fund(self) -> None:
+        self.settings = replace(self.settings, budget=await self._obtain_budget(self.settings.budget))
+
+    async def _obtain_budget(self, wanted: Wei) -> Wei:
         """Fill the wallet for a new job, and return its budget, which is `wanted` unless it may be lower."""
         settings = replace(self.settings, budget=wanted)
         if is_in_group(self._connected.access):
@@ -441,10 +455,7 @@ class JobThread:
         config = await without_other_releases(connected, transport, config)
         self.is_lot = config.choose == "lot"
         chain = connected.job_contract(self.wallet)
-        adopted = None
-        if self._lingering is not None and (adopted := await self._lingering.claim(config, chain)) is None:
-            await self._fund(settings.budget)
-        if adopted is not None:
+        if (adopted := await self._adopt(config, chain)) is not None:
             config = adopted
         elif self.is_lot and config.draw is not None and is_in_group(connected.access):
             speeds = GroupSpeeds(

@@ -6,6 +6,7 @@ job belongs to its *guard*, a small process that closes it if no script comes (`
 
 `option.py` decides whether a job lingers, and for how long. `lingering.py` claims a job at an executor's
 start, and hands it on at its end. It also has the stored state, and the rules for both steps.
+`noria.native.matchmaking.adoption` adds those of a native job, whose miners give each script new jails.
 `waiting.py` runs in the guard, and `noria.account.jobs.lingering` closes lingering jobs early when a payment
 needs their money.
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Container
+from collections.abc import Awaitable, Callable, Container
 from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -22,17 +22,27 @@ from noria.bindings.market.views import read_eligible_price
 from noria.bindings.sending import CLOSING_GAS_WEI
 from noria.client.job.guard import Guard
 from noria.client.linger.option import AGE_SECONDS_MAX
-from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob
+from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import ADOPTED, LINGERING, JobView
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Wei
 from noria.primitives.voice import LOGGER
+
+
+class _LingeringRunner(Protocol):
+    """A verified or a native job. Its assignments have ``is_clean`` and ``parked``."""
+
+    @property
+    def lifecycle(self) -> JobLifecycle[Any]: ...
+    @property
+    def is_at_rest(self) -> bool: ...
+    def view(self) -> JobView: ...
 
 
 class LingerHandover:
@@ -71,7 +81,9 @@ class LingerHandover:
         self._opened_at = time.time()
         self._until: float | None = None
 
-    async def claim(self, config: JobConfig, chain: JobContract) -> JobConfig | None:
+    async def claim(
+        self, config: JobConfig, chain: JobContract, objection: Objection | None = None
+    ) -> JobConfig | None:
         """Take a lingering job with these terms, and return its configuration; None if there is none."""
         journal = self._journal
         root = config.domain.genesis_root
@@ -80,7 +92,8 @@ class LingerHandover:
             snapshot = self._snapshot(stored) if stored.is_lingering and stored.chain == root else None
             if snapshot is None or snapshot.terms != terms:
                 continue
-            if reason := await reason_not_to_adopt(snapshot, config, chain, journal.bans(root)):
+            reason = await reason_not_to_adopt(snapshot, config, chain, journal.bans(root))
+            if reason := reason or (objection and await objection(snapshot)):
                 LOGGER.info("job %s is not adopted: %s", stored.number, reason)
                 journal.ask_close(stored.id)
                 continue
@@ -128,7 +141,7 @@ class LingerHandover:
             first_view=msgspec.json.encode(first),
         )
 
-    def attach(self, runner: JobRunner) -> None:
+    def attach(self, runner: _LingeringRunner) -> None:
         """Let a new runner continue the claimed job, if any, and linger at its end."""
         lifecycle = runner.lifecycle
         if self._claimed is None:
@@ -148,7 +161,7 @@ class LingerHandover:
             self._stack.callback(self._report_findings, runner)
         lifecycle.park(partial(self._leave, runner))
 
-    def _leave(self, runner: JobRunner) -> bool:
+    def _leave(self, runner: _LingeringRunner) -> bool:
         """Hand the finished job to its guard. Return False if it must be closed instead."""
         lifecycle = runner.lifecycle
         until = min(time.time() + self._seconds, self._opened_at + AGE_SECONDS_MAX)
@@ -164,9 +177,10 @@ class LingerHandover:
         self._until = until
         return True
 
-    def _report_findings(self, runner: JobRunner) -> None:
+    def _report_findings(self, runner: _LingeringRunner) -> None:
         """Warn if this script has banned a miner whose results earlier scripts have accepted."""
-        caught = [each for each in runner.assignments if each.budget.is_banned and each.budget.earlier]
+        assignments = runner.lifecycle.roster.current
+        caught = [each for each in assignments if each.budget.is_banned and each.budget.earlier]
         if not caught:
             return
         names = "see `noria job list`"
@@ -196,7 +210,7 @@ class LingerHandover:
 
 FORMAT: Final = 1
 UNUSED_PART: Final = 4
-"""A job lingers only if its unused caps hold at most the budget divided by this.
+"""A job lingers only if its unused caps hold at most the budget divided by this, or what a new job's hold.
 
 Money cannot leave a cap, so the next script could spend that part only on these very miners.
 """
@@ -213,6 +227,15 @@ class LingerState(msgspec.Struct, frozen=True):
     caps: tuple[int, ...]
     job: ParkedJob
 
+    @property
+    def spent(self) -> list[int]:
+        """The wei that each miner has earned."""
+        return [each.earlier.wei for each in self.job.channels if each.earlier is not None]
+
+
+Objection: TypeAlias = Callable[[LingerState], Awaitable[str]]
+"""Returns a further reason not to adopt a job; empty if there is none."""
+
 
 def terms_of(config: JobConfig, max_price: int | None) -> bytes:
     """Return the settings that two scripts must have in common to share a job.
@@ -222,43 +245,46 @@ def terms_of(config: JobConfig, max_price: int | None) -> bytes:
     plan = msgspec.to_builtins(replace(config.plan, share=Wei(0), max_price=max_price or 0))
     # The outcome of the draw is no setting: an adopter accepts the miners that the job has.
     del plan["drawn"], plan["spares"]
+    if config.rules.is_native:
+        # Such a job may hire further miners, so its adopter compares those that it has in the end.
+        del plan["named"], plan["miners"]
     discards_dearest = config.draw is not None and config.draw.floor is not None
     checks = [config.sample, config.audit, config.rules, config.court]
     return msgspec.json.encode([FORMAT, plan, *checks, config.may_grow, config.choose, discards_dearest])
 
 
-def linger_state_of(runner: JobRunner, terms: bytes, opened_at: float) -> LingerState:
+def linger_state_of(runner: _LingeringRunner, terms: bytes, opened_at: float) -> LingerState:
     """Return the state to store for a job that has no `reason_not_to_linger`."""
-    channels = tuple(each.parked() for each in runner.assignments)
+    assignments = runner.lifecycle.roster.current
+    channels = tuple(each.parked() for each in assignments)
     job = msgspec.structs.replace(runner.lifecycle.parked(), channels=channels)
-    return LingerState(terms, opened_at, tuple(each.budget.cap for each in runner.assignments), job)
+    return LingerState(terms, opened_at, tuple(each.budget.cap for each in assignments), job)
 
 
-def reason_not_to_linger(runner: JobRunner) -> str:
+def reason_not_to_linger(runner: _LingeringRunner) -> str:
     """Return why a job that has ended must close; empty if it may linger."""
     view = runner.view()
-    budget = runner.budget
+    plan = runner.lifecycle.config.plan
+    budget = runner.lifecycle.budget
     if not runner.is_at_rest:
         return "it was interrupted, or the chain may still change it"
     if view.failed or view.stopped or view.substituted:
         return "its miners have not finished all units"
-    if view.invalid or runner.scheduler.counts.disputes:
+    if view.invalid or (isinstance(runner, JobRunner) and runner.scheduler.counts.disputes):
         return "its miners have disagreed"
-    if budget.total != runner.lifecycle.config.plan.budget:
+    if budget.total != plan.budget:
         return "it was topped up"
-    if sum(each.cap - each.received for each in budget.assignments.values()) * UNUSED_PART > budget.total:
+    unused = sum(each.cap - each.received for each in budget.assignments.values())
+    if unused > max(plan.budget // UNUSED_PART, plan.share * plan.miners):
         return "too much of its budget is bound to single miners"
     if view.balance is not None and int(view.balance) < CLOSING_GAS_WEI:
         return "the wallet may lack the gas to close it later"
-    return next(filter(None, map(_assignment_blocking_reason, runner.assignments)), "")
-
-
-def _assignment_blocking_reason(assignment: AssignmentState) -> str:
-    budget = assignment.budget
-    if not assignment.is_clean:
+    if not all(each.is_clean for each in runner.lifecycle.roster.current):
         return "a miner is lost or has open business"
     # The court's cover is per miner and job, so all scripts share it. Leave the next one at least half.
-    if budget.cover is not None and 2 * budget.received >= budget.cover:
+    if any(
+        each.cover is not None and 2 * each.received >= each.cover for each in budget.assignments.values()
+    ):
         return "it has used half of what the court refunds"
     return ""
 
@@ -280,16 +306,15 @@ async def reason_not_to_adopt(
         (each.miner, each.price, cap) for each, cap in zip(parked.channels, snapshot.caps, strict=True)
     ]:
         return "its miners, prices or caps have changed"
-    spent = [each.earlier.wei for each in parked.channels if each.earlier is not None]
     # The job must hold what earlier scripts have spent, plus this script's whole budget. It holds its free
     # money and its caps, which include that spending. The wallet pays the difference later.
-    refill = sum(spent) + budget - job.free - sum(snapshot.caps)
+    refill = sum(snapshot.spent) + budget - job.free - sum(snapshot.caps)
     if refill < 0:
         return "it holds more than the budget"
     if balance < refill + CLOSING_GAS_WEI:
         return "the wallet cannot refill it"
     # A job that names its miners cannot draw another one when a miner's cover is used up.
-    if config.plan.named and config.cover is not None and max(spent) + budget > config.cover.rules.cover:
+    if config.plan.named and config.cover and max(snapshot.spent) + budget > config.cover.rules.cover:
         return "the court would not cover the budget"
     if any(each.miner in banned or each.price > config.plan.max_price for each in parked.channels):
         return "a miner is banned or too dear"

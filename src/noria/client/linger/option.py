@@ -20,9 +20,9 @@ AGE_SECONDS_MAX: Final = 3_600.0
 """A job lingers only until so long after its opening. This bounds how many scripts rely on one draw."""
 
 
-def linger_of(linger: object, settings: JobThreadSettings) -> float | None:
+def linger_of(linger: object, settings: JobThreadSettings, *, is_detached: bool = False) -> float | None:
     """Return `JobThreadSettings.linger_seconds`, or raise `InvalidOption`."""
-    exclusion = _exclusion(settings)
+    exclusion = "detach, whose job belongs to its folder" if is_detached else _exclusion(settings)
     if linger is not None:
         seconds = _checked("linger", linger)
         if seconds and exclusion:

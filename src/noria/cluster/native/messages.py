@@ -37,8 +37,8 @@ class _NativeLeaseMessage(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
 class AgentCallOrder(_NativeLeaseMessage, frozen=True, omit_defaults=True):
     """The body of the order for one attempt at a native call on an agent.
 
-    `owner` is the id of the call's assignment, which is this miner's part of one job on the chain. Only calls
-    of one assignment may share a jail. `payload` is None if it is too large, and the agent then fetches it.
+    `owner` stands for the program that has ordered the call in one job on the chain. Only calls with the same
+    number may share a jail. `payload` is None if it is too large, and the agent then fetches it.
     Only a call with destinations names its `requester`, for the log of whoever operates the agent's machine.
     A call that may ask its client about the project has the `position` of its order.
     """

@@ -378,7 +378,7 @@ class Host:
         )
         if problem and not needs_no_machine:
             return Refused(unit.number, "machine", f"this miner {problem}")
-        self._owners.add(assignment.record.id)
+        self._owners.add(assignment.jail_owner)
         return order
 
     def _forget_if_distrusted(self, key: Key) -> None:
@@ -446,7 +446,7 @@ class Host:
                 self._kept.save((job.requester, unit))
 
     def sweep(self, assignments: Sequence[Assignment]) -> None:
-        """Delete the results that are due, and end the idle jails of jobs that are over."""
+        """Delete the results that are due, and end the idle jails of programs that are over."""
         needed: set[Key] = set()
         for each in assignments:
             units = [unit.native.unit for unit in each.units.values() if unit.native is not None]
@@ -457,9 +457,13 @@ class Host:
         self._kept.sweep(running, needed, {each.principal for each in assignments if each.queued})
         known = self._runs.running.keys() | self._kept.results.keys() if self._runs.shared else set()
         self._runs.shared = {own: shared for own, shared in self._runs.shared.items() if shared in known}
-        for owner in self._owners - running:
+        # A program asks for its last batch when it has ended, even if its job lingers.
+        owners = {
+            each.jail_owner for each in assignments if not each.closing and (each.units or not each.flush)
+        }
+        for owner in self._owners - owners:
             self._tasks.spawn(asyncio.to_thread(self._machine.release, owner))
-        self._owners &= running
+        self._owners &= owners
 
 
 def _header_of(unit: Unit) -> Call:

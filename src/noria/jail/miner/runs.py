@@ -453,7 +453,14 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         requester = f"0x{key[0].hex()}"
         log("native_call_started", requester=requester, runs=what, cores=call.cores)
-        common = record.id, call, payload, unit.files, spool, self._log_writer(running, payload)
+        common = (
+            unit.assignment.jail_owner,
+            call,
+            payload,
+            unit.files,
+            spool,
+            self._log_writer(running, payload),
+        )
         if isinstance(self._machine, MachineCluster):
             running.run = self._machine.start(*common, key[0], lambda: bool(running.orders), running.link)
         else:

@@ -47,7 +47,8 @@ class Welcome(Message, frozen=True, tag="welcome"):
     workers
         Number of units that the miner runs in parallel.
     window
-        Most units of this assignment that may be ordered but not yet released.
+        Most units of this assignment that may be ordered but not yet released. It is 0 for a native job whose
+        work the machine's owner has ended, so that no later program adopts that job.
     next_index
         Index of the next receipt.
     earned, committed

@@ -53,6 +53,7 @@ from noria.market.miner.units import (
     sign_receipt,
     unacknowledged_of,
 )
+from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32, Signature
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId
@@ -206,6 +207,15 @@ class Assignment:
     def principal(self) -> Address:
         """The account whose turns and quotas the job uses. Results and uploads stay with its requester."""
         return self.owner_of(self.job.requester) or self.job.requester
+
+    @property
+    def jail_owner(self) -> int:
+        """The number of the program whose native calls may share jails and what they know of its project.
+
+        The programs that share a lingering job have different peers. A detached job outlives its peers.
+        """
+        peer = None if self.is_detached else self.peer
+        return int.from_bytes(blake3(f"{self.record.id} {peer}".encode())[:7])
 
     @property
     def price(self) -> int:

@@ -415,10 +415,12 @@ class WorkRequestHandler:
         if is_confidential and assignment.keys is None:
             assignment.keys = AdmittedKeys()
         assignment.set_peer(peer)
+        window = WINDOW if is_confidential else assignment.window
+        is_barred = self._pause is not None and self._pause.is_barred(hello.job, agreement)
         return Welcome(
             miner=self._signer.key.address,
             workers=workers,
-            window=WINDOW if is_confidential else assignment.window,
+            window=0 if is_barred and assignment.is_native and not assignment.is_detached else window,
             next_index=assignment.record.next_index,
             earned=str(assignment.durable_earned),
             committed=str(assignment.on_chain.committed),

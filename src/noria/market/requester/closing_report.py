@@ -40,7 +40,7 @@ def closing_lines(view: JobView) -> list[str]:
         *audit_lines(view),
         *void_lines(view),
         *(f"{machine_of(assignment.miner)} was banned: {assignment.reason}" for assignment in banned),
-        *([f"the job {linger_note(view.job, view.linger_seconds)}"] if view.state == LINGERING else []),
+        *(refund_lines(view) if view.state == LINGERING else []),
     ]
 
 
@@ -115,6 +115,8 @@ def describe_charge(assignment: AssignmentView) -> str:
 
 def refund_lines(view: JobView) -> list[str]:
     """Return the line that says when a finished job's unspent budget returns, if it is still locked."""
+    if view.state == LINGERING:
+        return [f"the job {linger_note(view.job, view.linger_seconds)}"]
     if view.state != "closing":
         return []
     # The promised money lies in another opening, which has its own refund.

@@ -77,6 +77,11 @@ class NativeInbox:
         return self.channel.is_ready and silent_seconds < 3 * HEARTBEAT_MILLISECONDS / 1000
 
     @property
+    def has_unsaved(self) -> bool:
+        """Whether the miner must still keep a result that has arrived."""
+        return bool(self._unsaved)
+
+    @property
     def repeated_bytes(self) -> int:
         """The size of the results that the miner sends again until they are acknowledged."""
         return sum(self._unsaved.values())

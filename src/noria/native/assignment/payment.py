@@ -31,7 +31,7 @@ class NativePayment:
         self._channel = assignment.channel
         self._budget = assignment.budget
         self.needed = 0
-        self.has_advance = False
+        self.has_advance = self._budget.allowed > self._budget.earlier > 0
         self._fresh_polls: deque[Collect] = deque(maxlen=16)
         """The polls since the last cancellation. An older answer may ask the price of a cancelled call."""
 

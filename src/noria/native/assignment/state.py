@@ -28,6 +28,7 @@ from noria.market.requester.assignment.channel import FINAL_REFUSALS, MinerChann
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
 from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.lifecycle.parking import ParkedChannel
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import WorkUnit
 from noria.native.assignment.ahead import HEAVY_BYTES, may_go_ahead
@@ -102,7 +103,7 @@ class NativeAssignment:
         self.limit = limit
         self._writer = writer
         self.attempts: dict[int, Attempt] = {}
-        self.started = 0
+        self.started = 0 if channel.earlier is None else channel.earlier.last_unit
         self.machine = machine
         self.has_offer = asyncio.Event()
         self.needs_offer = machine is NO_MACHINE
@@ -149,6 +150,16 @@ class NativeAssignment:
     def is_settled(self) -> bool:
         """Whether the miner has all cancellations, acknowledgements and approvals."""
         return not self.attempts and not self.channel.to_acknowledge and self.channel.receipts.is_complete
+
+    @property
+    def is_clean(self) -> bool:
+        """Whether the miner has no call or unsaved result left, so that another program can continue."""
+        is_idle = self.is_settled and not self.inbox.has_unsaved
+        return is_idle and self.channel.is_balanced and not self.is_closing
+
+    def parked(self) -> ParkedChannel:
+        """Return what the next program must know of a clean assignment."""
+        return ParkedChannel.of(self.channel, self.started)
 
     @property
     def is_working(self) -> bool:
@@ -289,6 +300,7 @@ class NativeAssignment:
 
     def flush(self) -> None:
         """Ask for a batch. The job has ended its units."""
+        self.wanted = None  # The miner would hold room for a job that lingers.
         self.inbox.flush()
 
     def set_wanted(self, wanted: Shape | None) -> None:

@@ -136,7 +136,8 @@ class NativeFunding:
         # cannot lower a cap, so the other miners can never use that money. With n miners, one advance
         # therefore takes at most 1 / (2n - 1) of the spare money: all of it for a single miner, a third for
         # two, and about half of an equal share for many.
-        ahead = min(max(reserved, budget.received), self._spare // (2 * len(self._assignments) - 1))
+        earned = budget.received - budget.earlier
+        ahead = min(max(reserved, earned), self._spare // (2 * len(self._assignments) - 1))
         amount = min(self._budget.available, max(0, -slack) + ahead)
         if amount < -slack:
             # A lost branch has taken a top-up with it, on which these calls have counted.

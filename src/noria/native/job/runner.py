@@ -120,6 +120,11 @@ class NativeJob:
         """Whether the chain has confirmed the closing."""
         return self.lifecycle.is_closed_on_chain
 
+    @property
+    def is_at_rest(self) -> bool:
+        """See `JobLifecycle`."""
+        return self.lifecycle.is_at_rest
+
     async def run(self) -> None:
         """Open the job, place its units until it ends, and close it."""
         await self.lifecycle.run(self._placement.run())

@@ -194,6 +194,12 @@ class MinerChannel:
         """Whether the channel is closed or banned."""
         return self.ended.is_set()
 
+    @property
+    def is_balanced(self) -> bool:
+        """Whether the channel is open, and the miner has charged only for verified receipts."""
+        budget = self.budget
+        return not self.is_over and budget.charged == budget.verified <= budget.allowed <= budget.cap
+
     def wake(self) -> None:
         """Prompt the session to look for orders and to poll."""
         self.has_orders.set()
@@ -408,7 +414,7 @@ class MinerChannel:
     def on_repeated(self, result: Result) -> None:
         """Acknowledge the result of a unit that has ended, in a job that verifies receipts on arrival."""
         self.to_acknowledge.add(result.number)
-        if result.index >= self.budget.units:
+        if result.index >= self.budget.units + (self.earlier.count if self.earlier else 0):
             # An honest miner does this if an order from before a disconnection reaches it very late.
             self.close(f"it charged for unit {result.number}, which had ended")
 

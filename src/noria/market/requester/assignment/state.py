@@ -34,14 +34,13 @@ from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.assignment.replicas import MinerReplicas
 from noria.market.requester.assignment.runtimes import MinerRuntimes
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
-from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel
+from noria.market.requester.lifecycle.parking import ParkedChannel
 from noria.market.requester.scheduling.links import AssignmentEvents
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import Claim, Replica, WorkUnit
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
-from noria.work.units.batches import BATCH_RECEIPTS_MAX
 
 FUEL_PER_SECOND_MAX: Final = 2 * 10**11
 """Four times the speed of the fastest known program."""
@@ -178,19 +177,12 @@ class AssignmentState:
     @property
     def is_clean(self) -> bool:
         """Whether the miner has no unit and agrees with all totals, so that another program can continue."""
-        budget = self.budget
-        if (
-            self.is_over
-            or self.retirement
-            or self._closing_reason
-            or budget.committed > budget.received
-            or not budget.received == budget.verified <= budget.allowed <= budget.cap
-        ):
+        if self.retirement or self._closing_reason or not self.channel.is_balanced:
             return False
         if not self._has_ordered:
             return True
         is_idle = not self._replicas.all and not self._replicas.downloading
-        return self.is_usable and self.is_settled and is_idle and self._reported_wei == budget.received
+        return self.is_usable and self.is_settled and is_idle and self._reported_wei == self.budget.received
 
     @property
     def _has_ordered(self) -> bool:
@@ -198,17 +190,7 @@ class AssignmentState:
 
     def parked(self) -> ParkedChannel:
         """Return what the next program must know of a clean assignment."""
-        claimant = self.claimant
-        receipts = self.channel.receipts
-        earlier = EarlierWork(
-            wei=self.budget.received,
-            count=receipts.count,
-            last_receipts=receipts.last_receipts(BATCH_RECEIPTS_MAX),
-            last_unit=self._replicas.highest_number,
-        )
-        return ParkedChannel(
-            claimant.job, claimant.index, claimant.miner, self.price, self.budget.allowed, earlier=earlier
-        )
+        return ParkedChannel.of(self.channel, self._replicas.highest_number)
 
     def objection(self, folder: Folder) -> str:
         """Return why the miner gets no unit with this folder; empty if it may."""
@@ -347,7 +329,7 @@ class AssignmentState:
 
     def on_welcome(self, welcome: messages.Welcome) -> None:
         """Become ready and resend anything the miner may have lost."""
-        if self._contradicts_earlier_work(welcome):
+        if (earlier := self.channel.earlier) and not self._has_ordered and earlier.contradicts(welcome):
             self.channel.close("its totals differ from those that the job's last program has stored")
             return
         self._pace.workers = max(1, welcome.workers)
@@ -366,13 +348,6 @@ class AssignmentState:
         """Order for a large miner's present number of workers."""
         self._pace.workers = self.channel.workers
         self._events.fill()
-
-    def _contradicts_earlier_work(self, welcome: messages.Welcome) -> bool:
-        earlier = self.channel.earlier
-        if earlier is None or self._has_ordered:
-            return False
-        has_other_units = max(welcome.known, default=0) > earlier.last_unit
-        return has_other_units or (int(welcome.earned), welcome.next_index) != (earlier.wei, earlier.count)
 
     def on_down(self, reason: str) -> None:
         """Ask for the key, or let other miners take over the replicas of a miner that is gone."""

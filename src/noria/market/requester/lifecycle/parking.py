@@ -7,6 +7,7 @@ from secrets import SystemRandom
 
 import msgspec
 
+from noria.market.messages import Welcome
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
@@ -15,6 +16,7 @@ from noria.market.requester.status import AssignmentView
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
+from noria.work.units.batches import BATCH_RECEIPTS_MAX
 from noria.work.units.receipts import decode_receipt
 
 
@@ -35,6 +37,11 @@ class EarlierWork(msgspec.Struct, frozen=True):
     count: int
     last_receipts: tuple[bytes, ...]
     last_unit: int
+
+    def contradicts(self, welcome: Welcome) -> bool:
+        """Return whether a miner without new orders states other totals, or knows later units."""
+        has_other_units = max(welcome.known, default=0) > self.last_unit
+        return has_other_units or (int(welcome.earned), welcome.next_index) != (self.wei, self.count)
 
 
 class ParkedChannel(msgspec.Struct, frozen=True):
@@ -57,6 +64,15 @@ class ParkedChannel(msgspec.Struct, frozen=True):
     allowed: int = 0
     receipts: tuple[bytes, ...] = ()
     earlier: EarlierWork | None = None
+
+    @classmethod
+    def of(cls, channel: MinerChannel, last_unit: int) -> ParkedChannel:
+        """Return what the next program must know of a channel that `is_balanced`."""
+        claimant = channel.claimant
+        budget = channel.budget
+        receipts = channel.receipts.last_receipts(BATCH_RECEIPTS_MAX)
+        earlier = EarlierWork(budget.received, channel.receipts.count, receipts, last_unit)
+        return cls(claimant.job, claimant.index, claimant.miner, budget.price, budget.allowed, (), earlier)
 
     def restore(self, channel: MinerChannel, committed_count: int) -> None:
         """Fill a new channel, whose first `committed_count` receipts are on chain."""
