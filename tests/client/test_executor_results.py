@@ -160,7 +160,7 @@ def test_leaving_the_interpreter_is_not_a_success(executor: LocalExecutor) -> No
     with pytest.raises(RemoteError, match="SystemExit: 0"):
         executor.submit(leaves).result(PATIENCE)
     future = executor.submit(leaves_at_once)
-    with pytest.raises(ProgramFailed, match=r"within .*leaves_at_once: good \\x1b\[31mbye"):
+    with pytest.raises(ProgramFailed, match=r"within .*leaves_at_once: good bye"):
         future.result(PATIENCE)
     assert future.log == "good bye", "text from elsewhere steers no terminal"
 
