@@ -39,6 +39,7 @@ PAUSE_SECONDS = 0.01
 
 
 class Unit(Future):
+    _keep_calls = staticmethod(lambda _positions: None)
     stop = Future.cancel
     settled = None
 

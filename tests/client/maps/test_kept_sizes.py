@@ -84,6 +84,7 @@ def test_little_work_is_not_divided_among_very_many_workers():
 
 
 class Unit(Future):
+    _keep_calls = staticmethod(lambda _positions: None)
     stop = Future.cancel
 
 
