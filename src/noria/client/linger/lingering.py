@@ -93,7 +93,7 @@ class LingerHandover:
             if snapshot is None or snapshot.terms != terms:
                 continue
             reason = await reason_not_to_adopt(snapshot, config, chain, journal.bans(root))
-            if reason := reason or (objection and await objection(snapshot)):
+            if reason := reason or (await objection(snapshot) if objection else ""):
                 LOGGER.info("job %s is not adopted: %s", stored.number, reason)
                 journal.ask_close(stored.id)
                 continue
