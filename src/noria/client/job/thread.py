@@ -375,7 +375,7 @@ class JobThread:
             # An adopted job already holds its budget. With lingering, `_adopt` therefore funds the wallet
             # only if it finds none.
             if self._lingering is None:
-                await self._fund()
+                self.settings = replace(self.settings, budget=await self._fund(self.settings.budget))
             self._transport = self._transport or await self._connected.transport()
             self._runner, config = await self._new_runner(self._transport, self._journal)
         except Exception as error:
@@ -403,15 +403,12 @@ class JobThread:
         if self._lingering is None:
             return None
         if (adopted := await self._lingering.claim(config, chain, objection)) is None:
-            await self._fund()
+            self.settings = replace(self.settings, budget=await self._fund(self.settings.budget))
         if self.settings.budget < config.plan.budget:
             self._lingering = None  # The next program would ask for the whole budget, and not adopt this job.
         return adopted
 
-    async def _fund(self) -> None:
-        self.settings = replace(self.settings, budget=await self._obtain_budget(self.settings.budget))
-
-    async def _obtain_budget(self, wanted: Wei) -> Wei:
+    async def _fund(self, wanted: Wei) -> Wei:
         """Fill the wallet for a new job, and return its budget, which is `wanted` unless it may be lower."""
         settings = replace(self.settings, budget=wanted)
         if is_in_group(self._connected.access):
