@@ -174,7 +174,8 @@ def _read(distribution: Distribution, folder: str, built: Collection[tuple[str, 
         return Installed("", PackageOrigin.OWN)
     record = distribution.read_text("RECORD") or ""
     modules = _modules(distribution, name, record)
-    requires = tuple(distribution.requires or ())
+    # The property would parse the metadata again, which takes a third of the time to read a folder.
+    requires = tuple(fields.get_all("Requires-Dist") or distribution.requires or ())
     is_conda = _is_conda(distribution, folder)
     # Conda records the folder of its build.
     url = None if is_conda else distribution.read_text("direct_url.json")
