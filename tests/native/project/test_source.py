@@ -289,6 +289,16 @@ def test_a_refresh_becomes_cheap_again_after_a_large_tree(miner, monkeypatch):
     assert miner.source.refresh() == end
 
 
+@pytest.mark.parametrize(("step", "restarts"), [(300, 20), (0, 5)], ids=["new paths", "the same paths"])
+def test_restarts_become_rarer_only_while_calls_need_the_same_paths(miner, step, restarts):
+    positions = set()
+    for call in range(100):
+        for part in range(call * step, call * step + 300, 100):
+            miner.ask(LookUp([b"/%d" % number for number in range(part, part + 100)]))
+        positions.add(miner.source.refresh())
+    assert len(positions) - 1 == restarts
+
+
 def test_a_miner_cannot_fill_the_memory(miner, monkeypatch):
     monkeypatch.setattr(changes, "MEMORY_BYTES_MAX", 100_000)
     start = miner.source.refresh()

@@ -7,7 +7,7 @@ import errno
 import stat
 import time
 from bisect import bisect
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, Final, TypeVar
@@ -39,6 +39,7 @@ LOG_PAGES_MAX: Final = 16
 """After so many answers with changes, it is cheaper to forget all facts."""
 MISSES_BEFORE_LISTING: Final = 8
 MISSES_BEFORE_GUESSING: Final = 4
+LARGE_FOLDERS_MAX: Final = 64
 SMALL_BYTES_MAX: Final = 256 << 10
 _Answer = TypeVar("_Answer")
 
@@ -155,6 +156,8 @@ class JobFacts:
         self._misses = Counter[bytes]()
         self._small_misses = Counter[bytes]()
         self._unguessed: dict[bytes, list[bytes]] = {}
+        self._too_large: deque[bytes] = deque(maxlen=LARGE_FOLDERS_MAX)
+        """Folders whose listing no guess could fetch. Unlike a fact, this outlasts `clear`."""
         self._learning: asyncio.Task[None] | None = None
 
     def clear(self) -> None:
@@ -174,7 +177,7 @@ class JobFacts:
         if path not in self._facts and folder not in self.listings:
             self.size_bytes += 0 if folder in self._misses else _size_of(folder, None)
             self._misses[folder] += 1
-            if self._misses[folder] == MISSES_BEFORE_LISTING:
+            if self._misses[folder] == MISSES_BEFORE_LISTING and folder not in self._too_large:
                 with suppress(ProjectRefusal):
                     await client.result(self.fetch_listing(folder, client, is_guess=True))
         if folder in self.listings:
@@ -241,6 +244,7 @@ class JobFacts:
             if not found.has_more:
                 break
             if is_guess or size > FACTS_BYTES_MAX or after == asked_after:
+                self._too_large.append(path)
                 raise ProjectRefusal(errno.EOVERFLOW)
         if self._is_recent(first):
             self.listings[path] = entries

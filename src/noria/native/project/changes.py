@@ -24,7 +24,7 @@ ROW_BYTES: Final = 400
 CHEAP_PATHS: Final = 256
 """To examine so many paths takes less than a millisecond."""
 FIRST_PATIENCE: Final = 4
-"""The number of costly refreshes before the first restart. It doubles, in case calls need it all again."""
+"""The number of costly refreshes before a restart. It doubles if calls have needed the same paths again."""
 END_OF_NAMES: Final = b"\xff" * 256
 
 
@@ -44,6 +44,8 @@ class ChangeLog:
         self._bytes = 0
         self._costly = 0
         self._patience = FIRST_PATIENCE
+        self._forgotten: set[int] = set()
+        """The hashes of the paths that were too costly last time."""
 
     @property
     def position(self) -> int:
@@ -73,15 +75,12 @@ class ChangeLog:
 
     def record(self, path: str, fact: PathFact | None) -> None:
         """Remember a fact that a miner gets, and log it if another may have a different one."""
-        parent, _, name = path.rpartition("/")
         size = ROW_BYTES + len(path) + (len(fact.target) if fact else 0)
         if path in self._served:
             is_changed = self._served[path] != fact
         else:
             self._bytes += size
-            # A listing has told the miner that all other names are absent.
-            listed = self._listed.get(parent)
-            is_changed = fact is not None and listed is not None and os.fsencode(name) <= listed[1]
+            is_changed = fact is not None and self._is_in_listing(path)
         self._served[path] = fact
         if is_changed:
             self._bytes += size
@@ -103,14 +102,22 @@ class ChangeLog:
 
     def note(self, path: str) -> None:
         """Log a path's change, if a miner may know of it."""
-        if path in self._served or path.rpartition("/")[0] in self._listed:
+        if path in self._served or self._is_in_listing(path):
             self.record(path, self._disk.fact(path))
+
+    def _is_in_listing(self, path: str) -> bool:
+        """Return whether a listing has reached a name, and so has told a miner whether it exists."""
+        parent, _, name = path.rpartition("/")
+        return parent in self._listed and os.fsencode(name) <= self._listed[parent][1]
 
     def refresh(self) -> None:
         """Log the changes to all that was served."""
         self._costly += len(self._served) > CHEAP_PATHS
         if self._costly > self._patience:
-            self._patience *= 2
+            # Calls that each write a new file never repeat a path, and must not examine ever more of them.
+            earlier, self._forgotten = self._forgotten, set(map(hash, self._served))
+            if len(earlier & self._forgotten) > CHEAP_PATHS:
+                self._patience *= 2
             self.restart()
         if any(self._version(f"{folder}/{IGNORE_FILE}") != known for folder, known in self._lists.items()):
             self.restart()
