@@ -12,7 +12,7 @@ from noria.client.maps.chunks import Chunk
 from noria.pool.differences import RemoteResultCheck
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
-from noria.pool.waiting_calls import CallLine
+from noria.pool.waiting_calls import FunctionQueue
 
 
 @dataclass(slots=True, eq=False)
@@ -35,7 +35,7 @@ class PoolTask:
 
     pool: object
     name: str
-    receiver: PoolResult[Any] | PoolIterator[Any] | CallLine
+    receiver: PoolResult[Any] | PoolIterator[Any] | FunctionQueue
     stop: Callable[[], object]
     calls: int | None = None
     delivered: int = 0

@@ -41,7 +41,7 @@ from noria.pool.differences import ForkedVariables
 from noria.pool.feeding import MapFeeder, outcome_of
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
-from noria.pool.waiting_calls import CallLine, WaitingCalls
+from noria.pool.waiting_calls import FunctionQueue, WaitingCalls
 from noria.primitives.concurrency.interpreter_exit import interruptible
 from noria.primitives.voice import warn
 
@@ -177,7 +177,7 @@ class Pool(multiprocessing.pool.Pool):
     def _streams(self, func: Callable[..., Any]) -> bool:
         return not self._counts_tasks and executors.streams_chunks(self.executor, func)
 
-    def _start_line(self, func: Callable[..., Any], line: CallLine) -> None:
+    def _start_line(self, func: Callable[..., Any], line: FunctionQueue) -> None:
         # The task thread may be busy with an `imap` that waits for these results.
         _, feed = self._prepare(func, line.items, None, line)
         threading.Thread(target=feed, name="noria-pool-line", daemon=True).start()
@@ -295,7 +295,7 @@ class Pool(multiprocessing.pool.Pool):
         func: Callable[..., Any],
         items: Items | Iterator[tuple[Any, ...]],
         chunksize: int | None,
-        receiver: PoolResult[Any] | PoolIterator[Any] | CallLine,
+        receiver: PoolResult[Any] | PoolIterator[Any] | FunctionQueue,
         *,
         is_awaited: bool = False,
     ) -> tuple[PoolTask, Callable[[], None]]:

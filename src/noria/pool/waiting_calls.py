@@ -20,7 +20,7 @@ from noria.functions.preludes.groups import suit_packing
 from noria.pool.results import PoolResult
 
 
-class CallLine:
+class FunctionQueue:
     """The `items` of a map, and the receiver of its outcomes. It closes when all its calls have ended."""
 
     def __init__(self) -> None:
@@ -71,14 +71,14 @@ class WaitingCalls:
         self._sandbox = sandbox
         self._kind: Hashable = None
         self._latest: Callable[[], PoolResult[Any] | None] = lambda: None
-        self._line: tuple[bytes, CallLine | None] = b"", None
+        self._line: tuple[bytes, FunctionQueue | None] = b"", None
 
     def add(
         self,
         function: Callable[..., Any],
         arguments: Arguments,
         result: PoolResult[Any],
-        start_map: Callable[[CallLine], None],
+        start_map: Callable[[FunctionQueue], None],
     ) -> bool:
         """Put a call in a line, or return False if it needs a unit of its own."""
         earlier, self._latest = self._latest(), weakref.ref(result)
@@ -97,7 +97,7 @@ class WaitingCalls:
             self._line = prepared.line_digest, None
             return False
         if line is None or not line.add(copied, result):
-            line = CallLine()
+            line = FunctionQueue()
             line.add(copied, result)
             start_map(line)
             self._line = digest, line
