@@ -141,5 +141,5 @@ def _add_result(database: sqlite3.Connection, key: str, ending: _OldEnding, outp
             database.execute("replace into outputs values (?, ?, ?, ?, '')", (name, call.key, digest, unit))
     # Its edits still name the observation by the unit that has really run.
     alias = "select ?, seed, kind, x'', 0, value from project_observations where result = ?"
-    name = result_name(result.result(VerifiedResult))
-    database.execute(f"replace into project_observations {alias}", (name, ending.observed))
+    named = result_name(result.result(VerifiedResult))
+    database.execute(f"replace into project_observations {alias}", (named, ending.observed))
