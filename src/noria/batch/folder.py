@@ -25,13 +25,7 @@ from noria.client.files.kept import KeptFiles
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.outside import OutsideNames
 from noria.client.files.place_turns import TurnLine
-from noria.client.files.places import (
-    WHOLE,
-    WrittenPlaces,
-    saved_paths,
-    versions_in,
-    with_folders,
-)
+from noria.client.files.places import WHOLE, WrittenPlaces, saved_paths, versions_in, with_folders
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.report import FileReport
 from noria.client.files.spellings import are_one, real_path
@@ -165,7 +159,8 @@ class UnitFolder:
             self._lookups = files.lookups
             if files.places is not None:
                 _refuse_mixing(files.places, script, output, receipts)
-                self.give_folders(files.places.folders())
+                source = with_folders(self.inputs or SCRATCH, files.places.folders())
+                self.source = replace(source, kept=self.writer.backups.kept if self.writer else None)
         if output_dir is not None:
             with writing(output_dir):
                 output_dir.mkdir(parents=True, exist_ok=True)
@@ -316,13 +311,6 @@ class UnitFolder:
             return True
         sent = versions_in((self.inputs or SCRATCH).folder)
         return self.writer is not None and not self.writer.reserve(placed, sent)
-
-    def give_folders(self, folders: frozenset[str]) -> None:
-        """Give the units their inputs, and these folders of ``--writes``."""
-        inputs = self.inputs or SCRATCH
-        self.source = replace(
-            with_folders(inputs, folders), kept=self.writer.backups.kept if self.writer else None
-        )
 
     def close(self) -> None:
         """Say how many files may differ from a pool's, and drop old backups."""

@@ -275,7 +275,7 @@ class Host:
             key for key, kept in self._kept.results.items() if kept.is_resumable and not kept.is_acknowledged
         ]
         present = set(keys)
-        keys += [own for own, shared in self._runs.shared.items() if shared in present]
+        keys += [own for (own, _), shared in self._runs.shared.items() if shared in present]
         units = [unit for requester, unit in keys if requester == account][:UNIT_NUMBERS_MAX]
         settings = self._settings
         if units:
@@ -367,7 +367,7 @@ class Host:
                 return Refused(unit.number, "machine", f"this miner {error}")
             return DriverOrder(driver, name, input_id, input_bytes(unit))
         order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
-        self._runs.adopt(order.key)
+        self._runs.adopt(order)
         self._forget_if_distrusted(order.key)
         problem = problem or price_lack(self._settings.gpu_cores, call)
         if call.connect and (missing := self._settings.connections.allowed.missing(call.connect)):

@@ -28,7 +28,7 @@ from noria.jail.miner.link import OrdersLink
 from noria.jail.miner.places import MachineCluster, QueuedRun
 from noria.jail.process import JailInterrupted
 from noria.jail.protocol.calls import Call
-from noria.jail.protocol.joined import split_earlier, split_section
+from noria.jail.protocol.joined import last_unit, own_units_in, terms_of
 from noria.jail.protocol.shapes import TRANSFER_SECONDS, may_be_evicted, shape_of, stay_seconds
 from noria.jail.restarts import AWAY
 from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, BytesPart, Shape
@@ -39,7 +39,6 @@ from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.errors import MalformedResult
 from noria.work.units.ids import BlobId, UnitId, blob_id
 from noria.work.units.logs import LogBuffer, OnLog
 from noria.work.units.receipts import Status
@@ -248,7 +247,8 @@ class Runs:
     running
         The calls to which an order can attach.
     shared
-        For the own unit of a long call, the resumable unit that it has joined. A later job seeks the former.
+        For the own unit of a long call, the resumable unit that it has joined. A later job seeks the former,
+        and must order it on the same terms, because it pays for the run.
     memory_bytes
         What services leave of the own machine's memory.
     """
@@ -268,7 +268,7 @@ class Runs:
         self.kept = kept
         self._on_change = on_change
         self.running: dict[Key, Running] = {}
-        self.shared: dict[Key, Key] = {}
+        self.shared: dict[tuple[Key, Call], Key] = {}
         self._reserved: set[Running] = set()
         """The calls that hold a share of the machine. A killed one stays until its jail is dead."""
         self._tasks = BackgroundTasks("native calls")
@@ -353,10 +353,11 @@ class Runs:
             running.link.attach(unit)
         unit.assignment.logs[unit.number] = running.log
 
-    def adopt(self, key: Key) -> None:
+    def adopt(self, order: CallOrder) -> None:
         """Give an ordered unit the run or the result of the `shared` one, whose client has given that up."""
-        shared = self.shared.pop(key, None)
-        if shared is None or key in self.running or key in self.kept.results:
+        key = order.key
+        shared = self.shared.pop((key, terms_of(order.call)), None) if self.shared else None
+        if shared is None or order.is_known:
             return
         if (running := self.running.pop(shared, None)) is None:
             self.kept.rename(shared, key)
@@ -453,14 +454,9 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         requester = f"0x{key[0].hex()}"
         log("native_call_started", requester=requester, runs=what, cores=call.cores)
-        common = (
-            unit.assignment.jail_owner,
-            call,
-            payload,
-            unit.files,
-            spool,
-            self._log_writer(running, payload),
-        )
+        own_units = own_units_in(payload) if call.is_resumable and call.command else []
+        on_log = self._log_writer(running, own_units) if own_units else running.log.write
+        common = unit.assignment.jail_owner, call, payload, unit.files, spool, on_log
         if isinstance(self._machine, MachineCluster):
             running.run = self._machine.start(*common, key[0], lambda: bool(running.orders), running.link)
         else:
@@ -485,6 +481,12 @@ class Runs:
         output_id = blob_id(ended.output) if is_small else await asyncio.to_thread(blob_id, ended.output)
         if running.is_stopped:
             return False  # type: ignore[unreachable]
+        if own_units:
+            # A cluster that loses an agent repeats the whole unit, which may then end with another call.
+            last = key[0], last_unit(ended.log, own_units)
+            self.shared = {own: one for own, one in self.shared.items() if one != key or own[0] == last}
+            if running.key not in (key, last):
+                raise JailInterrupted("the shared unit has ended with another call")
         kept = KeptResult(
             file=spool.name,
             chunk_bytes=offset,
@@ -507,18 +509,15 @@ class Runs:
         self.kept.add(running.key, kept)
         return True
 
-    def _log_writer(self, running: Running, payload: memoryview) -> OnLog:
-        """Return what takes a run's log from any thread. Its first line tells which joined call is long."""
-        if not (running.call.is_resumable and running.call.command and (found := split_section(payload))):
-            return running.log.write
-        own_units = found[0].own_units
+    def _log_writer(self, running: Running, own_units: Sequence[bytes]) -> OnLog:
+        """Return what takes a shared unit's log from any thread. Its first line tells which call is long."""
         loop = asyncio.get_running_loop()
 
         def write(offset: int, data: bytes) -> None:
             running.log.write(offset, data)
-            with suppress(MalformedResult, RuntimeError):
-                if not offset and (line := split_earlier(data, len(own_units))):
-                    own = running.key[0], own_units[len(line[0])]
+            if not offset and (unit := last_unit(data, own_units)):
+                own = (running.key[0], unit), terms_of(running.call)
+                with suppress(RuntimeError):
                     loop.call_soon_threadsafe(self.shared.setdefault, own, running.key)
 
         return write

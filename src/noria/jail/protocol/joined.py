@@ -159,6 +159,24 @@ def split_earlier(log: bytes, calls: int) -> tuple[list[EarlierOutcome], bytes] 
     return outcomes, log[end + 1 :]
 
 
+def terms_of(call: Call) -> Call:
+    """Return what the headers of a unit's calls have in common."""
+    return msgspec.structs.replace(call, command=(), outputs=(), nonce=b"")
+
+
+def own_units_in(payload: memoryview) -> list[bytes]:
+    """Return the ids of the own units that a command's untrusted payload names."""
+    return found[0].own_units if (found := split_section(payload)) else []
+
+
+def last_unit(log: bytes, own_units: Sequence[bytes]) -> bytes:
+    """Return the own unit of the call that an untrusted log names as the last; empty if it names none."""
+    with suppress(MalformedResult):
+        if found := split_earlier(log, len(own_units)):
+            return own_units[len(found[0])]
+    return b""
+
+
 def is_plain(status: Status, output: bytes, log: bytes) -> bool:
     """Return whether an outcome is a small success, and so could be an earlier one."""
     return status == Status.OK and _size(output, log) <= OUTCOMES_BYTES_MAX

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from noria.jail.protocol.calls import Call
-from noria.jail.protocol.joined import FurtherCall
+from noria.jail.protocol.joined import FurtherCall, terms_of
 from noria.market.messages import PARTS_MAX
 from noria.market.requester.units import WorkUnit
 from noria.work.files.manifest import Entry
@@ -68,8 +68,7 @@ class JoinedCall:
             return None
         blobs = [part.blob for part in parts if part.blob]
         large = [entry for entry in _entries(unit) if entry.size > OWN_BYTES_MAX]
-        common = msgspec.structs.replace(self.terms.header, command=(), outputs=())
-        return unit.kind, unit.wish, common, self.terms.hints, blobs, large
+        return unit.kind, unit.wish, terms_of(self.terms.header), self.terms.hints, blobs, large
 
     def beside(self, first: JoinedCall) -> FurtherCall | None:
         """Return how the call differs from a unit's first one; None if that is too much, or unreadable."""

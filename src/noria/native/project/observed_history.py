@@ -186,10 +186,10 @@ class ProjectHistory:
             self._database.query("select 1 from project_observations where result = ?", result_name(result))
         )
 
-    def reuse(self, result: VerifiedResult | bytes, began: int) -> dict[str, Path] | None:
+    def reuse(self, result: VerifiedResult, began: int) -> dict[str, Path] | None:
         """Return a result's files by its call's names; None unless it holds for a submission at `began`."""
         with self.lock:
-            found = self.observation(result if isinstance(result, bytes) else result_name(result))
+            found = self.observation(result_name(result))
             if found is None or not self._holds(found, began):
                 return None
             if self.missed(self.files.misses(found.seen, found.listings)):
