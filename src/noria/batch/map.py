@@ -502,7 +502,8 @@ class LineMap:
                 for line in lines:
                     self.counts.not_run += 1
                     self._reporter.note(f"line {line.number} was not run: {one_line(str(error.args[-1]))}")
-                    self._halt.on_failure(f"line {line.number}", self.in_flight)
+                    if not isinstance(error, CallCancelled):
+                        self._halt.on_failure(f"line {line.number}", self.in_flight)
                 continue
             if groups is not None and len(lines) > 1:
                 for line, (answer, shares) in zip(lines, groups.results(future, lines), strict=False):

@@ -11,6 +11,8 @@ from noria.batch.folder import UnitFolder
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.job.program import ProgramMap, run_inputs
 from noria.batch.tasks import ProgramTask
+from noria.client.program_executor import ProgramExecutor
+from noria.market.requester.errors import CallCancelled
 from noria.primitives.errors import OperationError
 from noria.primitives.system.limits import total_cores
 from noria.work.units.receipts import Status
@@ -100,6 +102,36 @@ def test_a_program_on_miners_halts_behind_an_input_that_still_runs(monkeypatch, 
     ):
         run_inputs(BatchJob(10**18, options), request, UnitFolder())
     assert begun == {b"long", b"good", b"bad"}
+
+
+def test_a_cancelled_input_halts_no_other(monkeypatch, tmp_path):
+    submit = ProgramExecutor.submit_input
+
+    def cancelling(executor, data, label):
+        future = submit(executor, data, label=label)
+        if label == "stuck":
+            future._abort(CallCancelled("cancelled"))
+        return future
+
+    async def run(data, *_, **__):
+        if data == b"stuck":
+            await asyncio.Event().wait()
+        return Outcome(Status.OK, data, b"", 1, 0.0)
+
+    monkeypatch.setattr(ProgramExecutor, "submit_input", cancelling)
+    for name in ("stuck", "good"):
+        Path(name).write_text(name)
+    program = place(tmp_path, TRAP)
+    options = {"wallet": Wallet(key_of(4_711)), "max_running": 1, "fuel_limit": 1000}
+    outputs = []
+    tasks = [ProgramTask("stuck", None), ProgramTask("good", None)]
+    request = ProgramMap(program.path, tasks, outputs.append, halt="now")
+    with (
+        world(monkeypatch, tmp_path, [Behaviour(run=run) for _ in range(3)], program=program),
+        pytest.raises(OperationError, match="1 of 2 inputs failed"),
+    ):
+        run_inputs(BatchJob(10**18, options), request, UnitFolder())
+    assert [each.output for each in outputs] == [b"good"]
 
 
 @pytest.mark.parametrize(

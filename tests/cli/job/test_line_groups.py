@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from noria.batch.job.groups import LineGroups, may_share_units
+from noria.batch.job.map import PaidLines
 from noria.client.network_executor import Executor
 from noria.client.network_futures import NetworkFuture
 from noria.functions.capture.scripts import read_script
@@ -139,6 +140,20 @@ def test_a_cancelled_line_costs_its_group_no_other_line(run, monkeypatch):
     alone, grouped, _ = run("def main(n):\n    return n\n", range(20))
     del alone[cancelled[0] - 1]
     assert without_prices(grouped) == without_prices(alone)
+
+
+@pytest.mark.long
+def test_a_cancelled_line_halts_no_other(run, monkeypatch):
+    start = PaidLines.start
+    cancelled = NetworkFuture("main", id)
+    cancelled.fail(CallCancelled("cancelled"))
+
+    def cancelling(runner, line, archive):
+        return cancelled if line.number == 1 else start(runner, line, archive)
+
+    monkeypatch.setattr(PaidLines, "start", cancelling)
+    paid = run("def main(n):\n    return n\n", range(3), "--halt", "now", "--jobs", "1")[1]
+    assert [one["line"] for one in paid] == [2, 3]
 
 
 @pytest.mark.long

@@ -135,7 +135,8 @@ def _run_tasks(
                 notes.note(future.receipt.unit_id, task.output)
             else:
                 failed.append(problem)
-                halt.on_failure(task.name)
+                if not isinstance(future.exception(), CallCancelled):
+                    halt.on_failure(task.name)
                 if len(tasks) > 1:
                     reporter.note(one_line(str(problem)))
     if halt.has_cut_short:
@@ -156,7 +157,8 @@ def _ended(
         # This list comes first, so that a unit cannot make room before its failure is seen.
         unfinished = [future for _, future in ahead if not future.done()]
         for task, future in ahead if halt.when else ():
-            if future.done() and not future.cancelled() and future.exception() is not None:
+            error = future.exception() if future.done() and not future.cancelled() else None
+            if error is not None and not isinstance(error, CallCancelled):
                 halt.on_failure(task.name)
         # The caller may have found the failure, when it saved a unit's files.
         if halt.cause:
