@@ -20,7 +20,7 @@ from noria.market.messages import ScriptAnswer
 from noria.market.requester.call_table import ListedCall, read_calls, write_calls
 from noria.market.requester.errors import CallCancelled
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.status import JobView
+from noria.market.requester.status import ADOPTED, JobView
 from noria.operate.submitted.calls import fetch_calls
 from noria.primitives.errors import BadArgument, OperationError
 from tests.cli.command import noria_here, unwrapped
@@ -183,6 +183,16 @@ def test_job_show_lists_a_few_of_many_calls_after_the_core_hours(journal, capsys
     assert (log[:11], log[-4:], "\x1b" in shown + log) == ("[line 400: ", "why\n", False)
     values = json.loads(noria_here(capsys, "job", "show", "--all", "--json").stdout)
     assert (len(values["call_table"]), values["call_states"]) == (500, {"failed": 1, "done": 499})
+
+
+def test_the_log_of_a_line_is_that_of_the_last_run_of_a_shared_job(journal, capsys):
+    view = JobView(ADOPTED, f"0x{MINER.hex()}", "1", "1", 1, 1, job=12)
+    journal._do("update jobs set state = 'closed', view = ?", (msgspec.json.encode(view),))
+    writer_for(journal).write(lambda: msgspec.structs.replace(view, state="running"), force=True)
+    for row, log in enumerate(("old", "new"), 1):
+        write_calls(journal.path, row, [ListedCall(row, "line", 3, 3, "", "done", log=log)])
+    assert noria_here(capsys, "job", "logs", "12", "--line", "3").stdout == "[line 3] new\n"
+    assert noria_here(capsys, "job", "logs", "12").stdout == "[line 3] old\n[line 3] new\n"
 
 
 async def test_a_scripts_rows_arrive_in_pieces_and_a_new_start_drops_the_unfinished_ones(journal):

@@ -71,7 +71,7 @@ def _print_logs(
     with opened_journal() as journal:
         if number is not None and call is not None and journal.find(number) is None:
             number = asyncio.run(submitted.locate_job(journal, node, number, for_calls=True)).number
-        jobs, values = _jobs(journal, number)
+        jobs, values = _jobs(journal, number, is_last_only=call is not None)
         asyncio.run(submitted.update_calls(journal, jobs[-1], node))
         clean = without_reports if values["native"] else bytes
         has_lines = bool(last_lines(journal, jobs[-1].id, 1))
@@ -154,11 +154,13 @@ def _prefix(unit: str | None) -> str:
     return prefix
 
 
-def _jobs(journal: JobJournal, number: int | None) -> tuple[list[StoredJob], dict[str, Any]]:
+def _jobs(
+    journal: JobJournal, number: int | None, *, is_last_only: bool = False
+) -> tuple[list[StoredJob], dict[str, Any]]:
     """Return a job's row for each script that has shared it, and its `job_values`. Note its tier."""
     stored = find_job(journal, number)
     recall_names(stored.chain)
-    shared = [stored] if number is None else journal.with_key(stored.session_key)
+    shared = [stored] if number is None or is_last_only else journal.with_key(stored.session_key)
     rows = [row for row in shared if row.id == stored.id or is_adopted(row)]
     if len(rows) > 1:
         note(f"{len(rows)} scripts have shared job {number}, and all are shown, the oldest first")
