@@ -61,6 +61,9 @@ def test_a_key_follows_what_decides_the_command() -> None:
 
     stored = hashlib.sha256(b"0 a b").hexdigest()[:32]
     assert key("e {}", ["a b"]) == key("""sh -c 'e "{}"'""", ["new", "a b"]) == stored
+    for code, misread in (("e {}", "a b"), ('e "{}"', "fee $5"), ("e '{}'", "it's")):
+        assert key(f"sh -c {shlex.quote(code)}", [misread]) != key("e {}", [misread])
+        assert key(f"sh -c {shlex.quote(code)}", ["a.txt"]) == key("e {}", ["a.txt"])
     assert key("e {.}", ["a.b"]) == key("e {.}", ["new", "a.b"])
     assert key("e {} {#}", ["a"]) != key("e {} {#}", ["new", "a"])
     assert key("e {}", ["a b"], ["c"]) != key("e {}", ["a"], ["b c"])
@@ -82,7 +85,7 @@ def test_an_unknown_or_ambiguous_placeholder_is_refused(word: str) -> None:
         plan(f"grep '{word}' {{}}", ["a"])
 
 
-@pytest.mark.parametrize("shell", ["sh -c", "env A=1 timeout 60 /bin/bash --norc -euo pipefail -c"])
+@pytest.mark.parametrize("shell", ["sh -c", "env A=1 timeout 60 /bin/bash --rcfile a -euo pipefail -c"])
 @pytest.mark.parametrize(
     "code",
     [
@@ -114,6 +117,9 @@ def test_only_an_ordinary_line_may_stand_where_quoting_cannot_protect_it(code: s
 
 def test_a_shell_reads_a_line_only_if_the_user_asks() -> None:
     assert plan("sh -c {}", ["echo a | wc"])[0].words == ("sh", "-c", "echo a | wc")
+    for command in "sh -c 'if eval e {}; then :; fi'", "bash -c '. <(e {})'", """env -S 'sh -c "e {}"'""":
+        with pytest.raises(BadArgument, match="pass it as an argument"):
+            plan(command, ["a;b"])
     assert plan("bash run.sh -c x{}", ["a b"])[0].words[-1] == "xa b"
     for command in "{}", "'echo {} | wc'":
         with pytest.raises(BadArgument, match="write -- sh -c '"):

@@ -43,7 +43,7 @@ class Line:
     repeat: int = 0
     """The number of equal lines above it."""
     variant: str = ""
-    """The values of the placeholders, unless `text` is the only one. ``{#}`` changes if the line moves."""
+    """The values of the placeholders, unless the line `is_plain`. ``{#}`` changes if the line moves."""
     words: tuple[str, ...] = field(default=(), compare=False)
     """The command; empty in the stored lines of releases up to 0.8.0, which only replaced ``{}``."""
 
@@ -106,7 +106,8 @@ def _combine(template: CommandTemplate, lists: Sequence[Mapping[int, str]]) -> I
     for number, values in zip(numbers, itertools.product(*(each.values() for each in lists)), strict=False):
         words, used = template.fill(values, number)
         text = " ".join(values)
-        yield Line(number, text, seen[text], "" if template.is_plain else "\0".join(["", *used]), words)
+        variant = "" if template.is_plain(values) else "\0".join(["", *used])
+        yield Line(number, text, seen[text], variant, words)
         seen[text] += 1
 
 

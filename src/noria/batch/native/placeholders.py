@@ -32,15 +32,18 @@ _AFTER_PATTERN: Final = re.compile(r"(?:[\])@]|\\\w)\Z")
 _READS_PATTERNS: Final = re.compile(r"\b(?:\w*grep|sed|\w?awk|perl|rg)\b")
 _SHELL: Final = (
     r"(?<![\w.-])(?:(?:[bd]?a|z|m?k|fi|t?c)?sh|flock(?: \S+){1,4})"
-    r"(?=.* -[a-zA-Z]*c)(?: +[-+]\w*[oO] \w+| +[-+]\S*)+"
+    r"(?=.* -[a-zA-Z]*c)(?: +[-+]\w*[oO] \w+| +--(?:rc|init-)file \S+| +[-+]\S*)+"
 )
 """A shell with its options, of which one is ``-c``."""
 _READS_AGAIN: Final = re.compile(
     rf"{_SHELL}|\|\s*\S*\b(?<!\.)(?:[bd]?a|z)?sh\s*(?:$|[-;&|)>\n])|sh\s*<<<|\$\(\s*case\b"
-    r"|(?:^|[;&|({`\n]|\b(?:then|do|else))\s*(?:eval|trap|ssh|parallel)\s"
+    r"|(?:^|[;&|({`\n!]|\b(?:then|do|else|if|elif|while|until|time|command|exec))"
+    r"\s*(?:(?:eval|trap|ssh|parallel)\s|(?:\.|source) +<\()"
 )
 """Shell code that may run a variable's content, or whose brackets do not pair up."""
 _ORDINARY: Final = re.compile(r"[\w@%+=:,./-]+")
+_SPECIAL: Final = {"%s": r'[$`"\\]', "'\"%s\"'": "'", '"%s"': r"[^\w@%+=:,./-]"}
+"""By `_Place.reference`: the characters that are no text to a shell at such a place."""
 _ENDS: Final = {"'": "'", '"': '"', "`": "`", "(": ")", "$(": ")", "${": "}", "$'": "'", "#": "\n"}
 _TOKENS: Final = {"'": "'", "$'": r"\\.|'", "#": "\n", '"': r'\\.|\$[({]|["`]'}
 """What matters to a shell inside each kind of quotation."""
@@ -76,7 +79,7 @@ class _Place(NamedTuple):
 class CommandTemplate:
     """A command whose placeholders take values from `count` lists. An unclear one raises `BadArgument`.
 
-    It `is_plain` if it has one list and only ``{}``, and `runs_lines` as code if it has ``sh -c {}``.
+    It `runs_lines` as code if it has ``sh -c {}``.
     """
 
     def __init__(self, words: Sequence[str], count: int) -> None:
@@ -90,14 +93,20 @@ class CommandTemplate:
             self.runs_lines |= is_whole and bool(shell)
             places = [_place(each, count, shell[0] if shell and not is_whole else "") for each in found]
             self._words.append((word, places, is_whole and not shell))
-        places = [place for _, each, _ in self._words for place in each]
-        self.is_plain = count == 1 and all(place.found[0] == "{}" for place in places)
-        if unused := set(range(count)).difference(*(place.lists for place in places)):
+        self._places = [place for _, each, _ in self._words for place in each]
+        if unused := set(range(count)).difference(*(place.lists for place in self._places)):
             missing = "{}" if count == 1 else f"{{{min(unused) + 1}}}"
             raise BadArgument(
                 f"the command has no {missing}, so every line of that --map would run the same: write "
                 f"{missing} where the line belongs, and -- before the command"
             )
+
+    def is_plain(self, values: Sequence[str]) -> bool:
+        """Return whether it would do to paste the line over each ``{}``, as releases up to 0.8.0 did."""
+        return len(values) == 1 and not any(
+            found[0] != "{}" or (reference and (is_joined or re.search(_SPECIAL[reference], values[0])))
+            for found, _, reference, is_joined in self._places
+        )
 
     def fill(self, values: Sequence[str], number: int) -> tuple[tuple[str, ...], list[str]]:
         """Return the words of a call, and the values of its placeholders."""
@@ -142,9 +151,10 @@ def _place(found: re.Match[str], count: int, shell: str) -> _Place:
             "{//}, {/.}, {#}, or {1}, {2.} and so on for several --map. If it is text, move it into a script"
         )
     lists = range(count) if found[1] is None else [number - 1 if number > 0 else number + count]
-    if not shell:
-        return _Place(found, lists)
     before, after = found.string[: found.start()], found.string[found.end() :]
+    if not shell:
+        # Another program may start a shell, as in env -S 'sh -c "echo {}"'.
+        return _Place(found, lists, "" if re.search(_SHELL, before) else None)
     is_joined = bool(re.search(r"\$[A-Za-z_]\w*\Z", before)) or after.startswith(("<", ">"))
     is_unsafe = shell.startswith(("fish", "csh", "tcsh")) or _READS_AGAIN.search(found.string)
     return _Place(found, lists, "" if is_unsafe else _reference_after(before), is_joined)
