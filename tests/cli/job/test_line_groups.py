@@ -111,6 +111,10 @@ def test_grouped_lines_have_the_records_of_lines_that_run_alone(run):
     alone, grouped, units = run(SCRIPT, lines)
     assert without_prices(grouped) == without_prices(alone)
     assert len(units) < len(lines) / 2
+    # A job's table of calls and its count of failures know only units.
+    failed = {f"line {one['line']}" for one in grouped if "error" in one}
+    assert len(failed) > 1
+    assert failed <= {label.partition(":")[0] for label in units}
 
 
 def test_the_shares_of_a_units_lines_add_up_to_its_fuel_and_price(run):

@@ -5,8 +5,9 @@ proved short, the later ones run in *groups*, which are sized like the chunks of
 line, `line_guest` runs the script anew with the line's random stream, and returns what a unit with only that
 line would have returned. Only ``fuel`` and ``cost_wei`` differ: they are the line's share of its unit's.
 
-A group that ends early gives its other lines back. If it fails as a whole, as it does when a long line uses
-up its fuel, each of its lines runs alone.
+A group that ends early gives its other lines back. A line that raises ends its group and then runs alone,
+because a job lists failures by unit. If a group fails as a whole, as it does when a long line uses up its
+fuel, each of its lines runs alone.
 """
 
 from __future__ import annotations
@@ -60,6 +61,8 @@ ARGUMENTS_BYTES_MAX: Final = 64 << 10
 """With the script, a group's input then stays small enough for a certificate."""
 LOG_BYTES_MAX: Final = 32 << 10
 """Half of what the sandbox keeps of a log."""
+EARLY_ENDS_MAX: Final = 3
+"""If so many groups in a row end at their first or second line, the later ones would probably do so too."""
 
 GroupOutput: TypeAlias = tuple[list[tuple[bytes, bytes, Annotated[int, msgspec.Meta(gt=0)]]], bool]
 """The output, log and fuel of each line that has run, and whether the next line needs its own unit."""
@@ -88,6 +91,7 @@ class LineGroups:
         self._called = called
         self._folder = folder
         self._job = executor.job
+        self._early_ends = 0
         limit = min(fuel, FUEL_LIMIT, self._job.connection()[1].number("unit_fuel_max"))
         self._view = executor.options(fuel_limit=limit)
         self._sizer = ChunkSizer(limit)
@@ -165,10 +169,14 @@ class LineGroups:
         assert isinstance(future, NetworkFuture)
         outcome: Outcome = future.result()
         ran, is_next_alone = _decoded(outcome, len(lines))
-        if outcome.status == Status.OK and is_next_alone and len(ran) <= 1:
-            # If even the first line needs its own unit or changes a module, the others will do so too.
-            self._sizer.is_single = True
-        self.take_back(lines[len(ran) :], alone=is_next_alone if ran else len(lines))
+        alone = is_next_alone if ran else len(lines)
+        if ran and not ran[-1][0]:
+            # An empty output marks a line that has failed.
+            ran, alone = ran[:-1], 1
+        is_early = outcome.status == Status.OK and alone and len(ran) <= 1
+        self._early_ends = self._early_ends + 1 if is_early else 0
+        self._sizer.is_single = self._early_ends >= EARLY_ENDS_MAX
+        self.take_back(lines[len(ran) :], alone=alone)
         future._keep_calls(slice(len(ran)))
         if not ran:
             return []

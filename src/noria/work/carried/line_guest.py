@@ -6,8 +6,8 @@ from typing import Any
 def isolated(call: Any, own: list[str], shared: list[str], log_max: int) -> Any:
     """Wrap `script_guest.call`, so that it returns the output, log and fuel of a unit with only this line.
 
-    The script's `own` modules run anew for each line, but the `shared` ones cannot. The wrapper raises if the
-    line needs a unit of its own, such as after an earlier line has changed a shared module.
+    The script's `own` modules run anew for each line, but the `shared` ones cannot. A line that needs a unit
+    of its own gets an empty output. After that, or after a change to a shared module, the wrapper raises.
     """
     import abc
     import contextvars
@@ -20,6 +20,7 @@ def isolated(call: Any, own: list[str], shared: list[str], log_max: int) -> Any:
     compiled: dict[tuple[str, str], Any] = {}
     spaces: list[Any] = []
     fresh: list[Any] = []
+    has_failed = False
 
     def compile_once(text: str, file: str, *mode: Any, **options: Any) -> Any:
         if code := compiled.get((file, text)):
@@ -36,8 +37,6 @@ def isolated(call: Any, own: list[str], shared: list[str], log_max: int) -> Any:
         return harness.encode(None, path="result"), abc.get_cache_token(), repr(decimal.DefaultContext)
 
     def prepare() -> None:
-        # Tracebacks omit the frames of the harness's package.
-        globals()["__package__"] = harness.__package__
         vars(sys.modules["noria_script"])["compile"] = compile_once
         # The group's loop has two frames, and `run` is the third.
         sys.setrecursionlimit(sys.getrecursionlimit() + 3)
@@ -50,10 +49,11 @@ def isolated(call: Any, own: list[str], shared: list[str], log_max: int) -> Any:
         fresh.extend([state(), list(map(dict, spaces))])
 
     def run(positional: list[Any], named: dict[str, Any]) -> tuple[bytes, bytes, int]:
+        nonlocal has_failed
         if not fresh:
             prepare()
-        elif fresh != [state(), spaces]:
-            raise RuntimeError("an earlier line has changed a module")
+        elif has_failed or fresh != [state(), spaces]:
+            raise RuntimeError("an earlier line has failed, or changed a module")
         # Sandbox clocks advance one nanosecond per fuel.
         start = perf_counter_ns()
         finders, log = sys.meta_path.copy(), sys.stderr
@@ -62,18 +62,18 @@ def isolated(call: Any, own: list[str], shared: list[str], log_max: int) -> Any:
             # The settings of `decimal` live in the context.
             text = contextvars.Context().run(call, positional, named)
             output = harness.container.OUTPUT_MAGIC + b"V" + harness.encode(text, path="result")
-        except (MemoryError, OSError):
-            raise RuntimeError("the line may succeed with all the memory, or with a folder") from None
-        except BaseException as error:
-            output = harness.pack_raised(harness.describe(error, harness.Program()))
+        except BaseException:
+            has_failed = True
         finally:
             sys.stdout = sys.stderr = log
             sys.meta_path[:] = finders
             for name in own:
                 sys.modules.pop(name, None)
             getattr(sys.modules.get("noria_script_watch"), "_observations", []).clear()
-        if len(data := printed.getvalue().encode(errors="backslashreplace")) > log_max:
-            raise RuntimeError("the sandbox would shorten the line's log")
+        # The sandbox would shorten a longer log.
+        has_failed |= len(data := printed.getvalue().encode(errors="backslashreplace")) > log_max
+        if has_failed:
+            return b"", b"", 1
         log.write(printed.getvalue())
         return output, data, perf_counter_ns() - start
 
