@@ -92,7 +92,7 @@ class MapFeeder:
         del self._ready
         try:
             if ready.streamed is not None:
-                self._attempt = in_this_context(ready.streamed.attempt)
+                self._attempt = in_this_context(partial(ready.streamed.chunk, is_streamed=True))
                 watch = partial(self._watch, ready.streamed.plan.seconds)
                 threading.Thread(target=watch, name="noria-pool-watch", daemon=True).start()
             while self._wait_for_room(ready) and (group := next(ready.groups, None)):
@@ -150,8 +150,8 @@ class MapFeeder:
             return
         for start, end in equal_ranges(len(items), min(parts, len(items))):
             state = _GroupState(positions[start:end], chunk.on_outcome, items[start:end], chunk.lot)
-            group = positions[start], state.items
-            self._start(partial(self._attempt, group, chunk.lot, is_rest=is_rest), state)
+            attempt = partial(self._attempt, state.items, positions[start], chunk.lot, is_rest=is_rest)
+            self._start(attempt, state)
 
     def _start(self, start: Callable[[], MapFuture[Any]], state: _GroupState) -> None:
         try:

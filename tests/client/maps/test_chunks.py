@@ -3,12 +3,15 @@
 import gc
 import weakref
 from concurrent.futures import CancelledError
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.client.dispatch.backend import MapPlan, MapUnit
+from noria.client.dispatch.dispatcher import MapUnits
 from noria.client.errors import OutOfFuel
 from noria.client.maps.chunk_sizes import CHUNK_MAX, ChunkSizer
 from noria.client.maps.chunks import CALL_SOME, ChunkFuture, LongCallFailed, UnexpectedChunk, each_result
@@ -112,6 +115,24 @@ def test_a_unit_ends_early_when_its_calls_are_larger_than_expected() -> None:
     assert chunk.result(0) == ([1.0, 0.5, 0.25], None)
     assert started == [3, 2, 1]
     assert noted == [1, 1, 1]
+
+
+def test_a_streamed_chunks_calls_keep_their_positions_when_they_run_again() -> None:
+    """A call's position chooses its random stream."""
+
+    def start(unit: MapUnit) -> AnyNetworkFuture:
+        future: AnyNetworkFuture = NetworkFuture("f", lambda outcome: None)
+        future.set_running_or_notify_cancel()
+        if len(unit.calls) == 4:
+            future.set_exception(LongCallFailed(3, KeyError()))
+        else:
+            future.set_result(([unit.first], False))
+        return future
+
+    owner: Any = SimpleNamespace(start_bar=int, name=lambda future, _: future, unit=lambda *_: None)
+    units = MapUnits(owner, "f", MapPlan(start, 1), owner, 0, None, False)
+    results, error = units.chunk([()] * 4, 10, is_streamed=True).result(0)
+    assert (results, type(error)) == ([10, 11, 12], KeyError)
 
 
 def test_an_endless_call_is_paid_for_once_and_found_with_little_fuel() -> None:

@@ -201,7 +201,7 @@ class PreparedMap:
     is_lazy
         Whether the groups consume the user's iterator.
     streamed
-        If the map is streamed, its groups start through `MapUnits.attempt` of this object instead.
+        If the map is streamed, its groups start through `MapUnits.chunk` of this object instead.
     """
 
     start: StartGroup
@@ -232,7 +232,7 @@ class MapUnits:
         if self.is_lazy:
             counter.expect(len(items))
         try:
-            future = self._unit(items, first) if self.chunksize == 1 else self._chunk(items, first)
+            future = self._unit(items, first) if self.chunksize == 1 else self.chunk(items, first)
         except BaseException:
             counter.end(len(items))
             raise
@@ -247,28 +247,28 @@ class MapUnits:
             self.calls.counter.expect(len(items))
         self.calls.counter.end(len(items))
 
-    def attempt(self, group: Group, lot: SeatLot, *, is_rest: bool) -> ChunkFuture:
-        """Start a streamed chunk, whose calls the caller counts. It `is_rest` if they have had a unit."""
-        first, items = group
-
-        def start(some: Items, /, **_: bool) -> Any:
-            return self._unit(some, first, lot, is_next=is_rest)
-
-        return ChunkFuture(items, start, self.plan.note, is_streamed=True)
-
-    def _chunk(self, items: Items, first: int, earlier_lot: SeatLot | None = None) -> ChunkFuture:
-        """Start calls as one unit, which becomes several if they cannot run together."""
+    def chunk(
+        self,
+        items: Items,
+        first: int,
+        lot: SeatLot | None = None,
+        *,
+        is_rest: bool = False,
+        is_streamed: bool = False,
+    ) -> ChunkFuture:
+        """Start calls as a `ChunkFuture`, without counting them. It `is_rest` if they have had a unit."""
         is_fixed = self.chunksize is not None
         positions: list[int] = []
-        lot = earlier_lot or SeatLot()
+        lot = lot or SeatLot()
 
         def start(some: Items, /, *, is_next: bool, may_grow: bool) -> Any:
             position = first + positions.pop()
-            is_next = (is_next and not is_fixed) or earlier_lot is not None
+            is_next = (is_next and not is_fixed) or is_rest
             return self._unit(some, position, lot, is_next=is_next, may_grow=may_grow)
 
         hand_on = partial(self._hand_on, first, lot)
-        return ChunkFuture(items, start, self.plan.note, positions.append, is_fixed=is_fixed, hand_on=hand_on)
+        hooks = start, self.plan.note, positions.append
+        return ChunkFuture(items, *hooks, is_fixed=is_fixed, is_streamed=is_streamed, hand_on=hand_on)
 
     def _hand_on(self, first: int, lot: SeatLot, rest: Items, position: int) -> list[ChunkFuture]:
         """Divide the rest of a chunk among the free places of the window, if there are several."""
@@ -278,7 +278,7 @@ class MapUnits:
         if parts <= 1 or self.is_lazy or self.chunksize is not None:
             return []
         ranges = equal_ranges(len(rest), parts)
-        return [self._chunk(rest[start:end], first + position + start, lot) for start, end in ranges]
+        return [self.chunk(rest[at:end], first + position + at, lot, is_rest=True) for at, end in ranges]
 
     def _unit(
         self,
@@ -292,7 +292,7 @@ class MapUnits:
         files = self.files.unit(first, items)
         prints = _expect_prints(files, self.output, lot)
         future = self.plan.start(
-            MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk, lot)
+            MapUnit(self.submission, first, items, files, is_next, may_grow, self.chunk, lot)
         )
         self._running.add(future)
         future.add_done_callback(self._running.discard)
