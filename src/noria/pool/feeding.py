@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, TypeAlias
 
 from noria.client.dispatch.backend import Items
@@ -185,6 +186,10 @@ class MapFeeder:
             self._stream(state, slice(settled, alone), alone)
             self._stream(state, slice(alone, None), REST_PARTS)
         with self._changed:
+            if state.items and not is_recalled:
+                # A later chunk may have waited for this one at its miner, and waiting is no long call.
+                for later in takewhile(lambda each: each is not state, reversed(self._running.values())):
+                    later.running_since = None
             del self._running[future]
             self._changed.notify_all()
 
