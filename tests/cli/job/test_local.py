@@ -63,6 +63,9 @@ def test_a_command_gets_its_variables_and_prints_a_failed_line_in_its_place(monk
     assert "token *************" in done.stderr
     assert not any(b"correct-horse" in each.read_bytes() for each in Path("out").rglob("*") if each.is_file())
     assert_one_line_error(noria(*options, "--env", "RATE=6", *command), 2, "other --env")
+    slip = noria(*options, "--env", "correct-horse", *command)
+    assert_one_line_error(slip, 2, "the value of API_TOKEN")
+    assert "correct-horse" not in slip.stderr
 
 
 @pytest.mark.long

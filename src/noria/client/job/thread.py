@@ -204,8 +204,12 @@ class JobThread:
             self.wish = self.wish_for(bound, settings.labels)
             """The machines of the native calls that choose none themselves."""
             self.program = self._find_program()
-        except BaseException:
+        except BaseException as error:
             self._end_threads()
+            if type(error) is TimeoutError:
+                raise JobError(
+                    f"the network has not answered in {CONNECT_SECONDS:.0f} s: see `noria network status`"
+                ) from None
             raise
         _OPEN.add(self)
 

@@ -4,12 +4,8 @@ import sqlite3
 from typing import Final
 
 from noria.primitives.disk.databases import Migrations, add_missing_columns, run_script
-from noria.work.units.receipts import RECEIPT_BYTES
 
-FAILED: Final = f"substr(receipt, {RECEIPT_BYTES - 16}, 1) != x'00'"
-"""The condition that a receipt has a bad status. Only fuel and weight follow the status."""
-
-_TABLES: Final = f"""
+_TABLES: Final = """
 create table if not exists jobs (
     id integer primary key,
     chain blob not null,
@@ -75,7 +71,6 @@ create table if not exists evidence (
     public integer not null,
     unique (job, receipt)
 );
-create index if not exists failed_receipts on receipts (job, k, position) where {FAILED};
 create table if not exists outputs (
     job integer not null, unit blob not null, path blob not null, primary key (job, unit)
 ) without rowid;

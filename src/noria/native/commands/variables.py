@@ -35,6 +35,8 @@ def parse_variables(entries: Sequence[str]) -> dict[str, str]:
         if name in JAILS_VARIABLES or name.startswith("NORIA_"):
             raise BadArgument(f"--env cannot set {name:.80}, which belongs to the jail: remove it")
         if not equals and name not in os.environ:
+            if owners := [each for each, known in os.environ.items() if known == name]:
+                raise BadArgument(f"--env has got the value of {owners[0]}: write the name, without $")
             raise BadArgument(f"--env names {name!r:.80}, which is not set here: export it, or add =VALUE")
         variables[name] = value if equals else os.environ[name]
     try:
