@@ -18,6 +18,7 @@ import time
 import traceback
 from contextlib import ExitStack, chdir
 from pathlib import Path
+from unittest import mock
 
 from noria import NativeExecutor
 from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
@@ -110,6 +111,24 @@ def replicas(_):
     assert noria("receipt", "verify", "receipt.json").returncode == 0
 
 
+def lingering_job(miners):
+    """Each run of a shared job sees its own project as it is now."""
+    jobs = set()
+    for folder, text in [("a", "one"), ("a", "two"), ("b", "six")]:
+        Path(folder).mkdir(exist_ok=True)
+        Path(folder, "row").write_text(text)
+        with (
+            mock.patch.dict(os.environ, NORIA_JOB_GUARD="on"),
+            chdir(folder),
+            NativeExecutor(linger=60, **OPTIONS) as executor,
+        ):
+            rows = [executor.options(miners=[each]).submit_command(["cat", "row"]) for each in miners]
+        assert [each.result() for each in rows] == [text.encode()] * 2
+        jobs.add(executor.stats().job)
+    assert len(jobs) == 1, jobs
+    assert noria("job", "cancel", str(*jobs)).returncode == 0
+
+
 def sleeping_laptop(_):
     """The script stands still for longer than its calls' time limit, while they need its files."""
     for number in range(4):
@@ -133,7 +152,7 @@ def sleeping_laptop(_):
 
 STORIES = {
     each.__name__: each
-    for each in (everyday_commands, random_operations, large_file, replicas, sleeping_laptop)
+    for each in (everyday_commands, random_operations, large_file, replicas, lingering_job, sleeping_laptop)
 }
 
 
