@@ -71,6 +71,20 @@ def test_appended_lines_arrive_once_each_also_if_they_are_equal(view):
     assert Path("table").read_text() == "row\n" * LINES
 
 
+def test_a_kill_between_a_commands_edit_and_its_result_loses_no_file_and_doubles_no_row(view, monkeypatch):
+    def run():
+        with NativeExecutor.local(1, **OPTIONS, resume="../kept", output="out", writes=["table"]) as executor:
+            submit_all(executor, ["echo row >> table; echo made > made"], waits=True)[0].result()
+
+    Path("table").touch()
+    with monkeypatch.context() as killed:
+        killed.setattr("noria.client.resume.record.ResultRecord.save", lambda *_: None)
+        killed.setattr("noria.native.project.returning.forget_applied", lambda _: None)
+        run()
+    run()
+    assert (Path("table").read_text(), Path("out/made").read_text()) == ("row\n", "made\n")
+
+
 def test_with_one_worker_a_command_sees_the_files_of_those_before_it(view):
     with warm(1) as executor:
         futures = submit_all(executor, [f"ls | wc -l; touch {n}" for n in range(LINES)], waits=True)

@@ -174,6 +174,7 @@ class ProjectTurn(CallTurn):
         self.observer: CallObserver | None = None
         self._files: dict[bytes, Streamed] = {}
         self._plan: ReturnPlan | None = None
+        self._unsaved: list[HeldChange] = []
         self._error: Exception | None = None
         self._outdated: set[str] = set()
         self._edits: set[str] = set()
@@ -189,6 +190,7 @@ class ProjectTurn(CallTurn):
     def examine(self, result: NativeResult, *, has_failed: bool, is_resumable: bool = False) -> None:
         """Read an attempt's report. `apply` raises what is wrong with it."""
         self.report, self._files, self._plan, self._error = ProjectReport(), {}, None, None
+        self._unsaved = []
         try:
             self.report = report = report_in(result.files)
             self._missed = self.project.missed(report, self.sent)
@@ -203,13 +205,13 @@ class ProjectTurn(CallTurn):
                 )
             if report.changes and is_resumable:
                 self._key = blake3(result.unit_id + os.fsencode(self.project.base)).hex()
-            if (
-                self._delivers
-                and report.changes
-                and not has_failed
-                and not (self._key and was_applied(self._key))
-            ):
-                self._plan = ReturnPlan(self._rules(), report.changes, self._files)
+            if self._delivers and report.changes and not has_failed:
+                plan = ReturnPlan(self._rules(), report.changes, self._files)
+                if self._key and was_applied(self._key):
+                    # A killed run has changed the project, but may not have written the files of ``output=``.
+                    self._unsaved = [one for one in plan.held if one.reason == UNNAMED and not one.is_stale]
+                else:
+                    self._plan = plan
         except Exception as error:
             self.report = ProjectReport() if isinstance(error, MalformedResult) else self.report
             self._error = error.with_traceback(None)
@@ -285,7 +287,7 @@ class ProjectTurn(CallTurn):
         if self.report.outdated:
             raise self._clash(os.fsdecode(self.report.outdated[0]))
         plan = self._plan
-        held += plan.held if plan else []
+        held += plan.held if plan else self._unsaved
         # Snakemake would take an output folder that lacks one of its files for finished.
         is_output = self._rules().named_as if held and self.project.is_workflow else lambda _: False
         if stale := next((each for each in held if each.is_stale or is_output(each.path)), None):
