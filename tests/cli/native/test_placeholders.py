@@ -115,6 +115,12 @@ def test_only_an_ordinary_line_may_stand_where_quoting_cannot_protect_it(code: s
         plan(command, ["7", "$(touch x)"])
 
 
+def test_only_gnu_parallel_itself_gets_a_list_after_colons() -> None:
+    with pytest.raises(BadArgument, match="--map FILE"):
+        plan("echo {} ::: a b", ["c"])
+    assert plan("parallel echo ::: {} b", ["a"])[0].words[-3:] == (":::", "a", "b")
+
+
 def test_a_shell_reads_a_line_only_if_the_user_asks() -> None:
     assert plan("sh -c {}", ["echo a | wc"])[0].words == ("sh", "-c", "echo a | wc")
     for command in "sh -c 'if eval e {}; then :; fi'", "bash -c '. <(e {})'", """env -S 'sh -c "e {}"'""":

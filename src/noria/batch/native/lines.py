@@ -77,6 +77,8 @@ def plan_lines(
         raise BadArgument("the command is empty: write it after --")
     if map_files.count(STDIO) > 1:
         raise BadArgument("only one --map can read standard input: save the other list in a file")
+    if not {":::", "::::"}.isdisjoint(template) and "parallel" not in map(os.path.basename, template):
+        raise BadArgument("only GNU parallel reads ::: lists: give each list as a file, with --map FILE")
     lines, code = [Line()], [*template]
     if map_files:
         filler = CommandTemplate(template, len(map_files))

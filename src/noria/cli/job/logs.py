@@ -99,6 +99,8 @@ def _print_logs(
         note("calls without a result may have printed more: add --follow to see the latest lines")
     elif not any(row.log for row in rows):
         note("no log output")
+    if values["native"] and call is not None and not any(row.log for row in rows):
+        note("a command's log has only its standard error; its standard output returns when it exits")
 
 
 def _follow(number: int | None, prefix: str, call: str | None, *, as_json: bool) -> bool:

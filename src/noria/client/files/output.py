@@ -164,7 +164,7 @@ class OutputFolder:
             raise FileExistsError(
                 f"the call's file differs from the existing {str(self.path / name)!r}, so it is saved as "
                 f"{str(self.path / other)!r}{more}; give each call its own file names, or use an empty "
-                "output folder"
+                "output folder. To let calls append to one file, name it in writes= or --writes"
             )
 
     def spelling(self, name: str) -> str:
