@@ -327,7 +327,7 @@ def test_a_host_cannot_fill_the_disk(script: Script, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.parametrize("endless", ["files", "log"])
 def test_an_endless_answer_ends(script: Script, monkeypatch: pytest.MonkeyPatch, endless: str) -> None:
-    async def ask(action: str, offset: int = 0) -> ScriptAnswer:
+    async def ask(action: str, path: str = "", offset: int = 0) -> ScriptAnswer:
         more = ScriptAnswer(files=(ScriptFile("a"),) * 2048, data=bytes(4096), next_offset=offset)
         return more if action == endless else ScriptAnswer()
 
