@@ -25,6 +25,8 @@ IN_UNITS = {
 }
 """The former flags that a unit from ``noria service print`` may contain."""
 IN_GLOSSARY = {"--courier", "--no-courier", "--courier-money"}
+IN_HELP = {"--item", "--call"}
+"""`noria job show` calls a row a line, an item or a call, and the help of ``--line`` names the other two."""
 
 
 def parsed(command: Any, *words: str) -> dict[str, Any]:
@@ -39,7 +41,7 @@ def test_a_flag_of_a_stored_unit_means_the_same_as_the_new_one(path: str, old: s
 
 def test_only_stored_units_the_glossary_and_anvil_have_hidden_flags() -> None:
     for path, command in tree().items():
-        allowed = {*IN_UNITS.get(path, SHARING), *IN_GLOSSARY, "--owner-pid"}
+        allowed = {*IN_UNITS.get(path, SHARING), *IN_GLOSSARY, *IN_HELP, "--owner-pid"}
         assert path == "dev" or flags(command, hidden=True) <= allowed, path
 
 

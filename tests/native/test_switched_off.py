@@ -36,7 +36,7 @@ async def test_a_stranger_is_sent_to_a_founder_only_if_that_can_help(answers, re
         await thread.NativeJobThread._members(job)
 
 
-def test_a_member_and_a_refused_call_get_the_same_command():
+def test_only_miners_that_run_no_native_calls_lead_to_the_command_that_allows_them():
     refusal = CannotTravel("cv2", "it has compiled code", "use another", "")
-    for error in (refusal, search.no_machine(dict.fromkeys(MINERS, search.NOT_NATIVE), 1)):
-        assert str(error).count("`noria network up --native`") == 1
+    switched_off = search.no_machine(dict.fromkeys(MINERS, search.NOT_NATIVE), 1)
+    assert [str(each).count("`noria network up --native`") for each in (refusal, switched_off)] == [0, 1]

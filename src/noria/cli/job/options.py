@@ -15,7 +15,7 @@ CallOption = Annotated[
         "--line",
         "--item",
         "--call",
-        help="Only the call that `noria job show` lists with this number.",
+        help="Only the call that `noria job show` lists with this number. --item and --call mean the same.",
         metavar="N",
     ),
 ]
