@@ -16,6 +16,7 @@ from joblib import Parallel, delayed, effective_n_jobs, parallel_backend, parall
 from noria import LocalExecutor
 from noria.account.wallet import Wallet
 from noria.client.errors import OutOfFuel
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.functions.results.decode import RemoteTraceback
 from noria.joblib import BackendBypassed, BlockEnded, InvalidSetting
 from noria.market.requester.errors import BudgetSpent
@@ -88,6 +89,15 @@ def test_equal_tasks_draw_different_random_numbers(local: LocalExecutor) -> None
 def test_a_batch_mixes_functions(local: LocalExecutor) -> None:
     mixed = [delayed(lambda x: x + 1)(1), delayed(abs)(-3), delayed("a".upper)()] * 2
     assert Parallel(batch_size=3, pre_dispatch="all")(mixed) == [2, 3, "A"] * 2
+
+
+def test_short_tasks_share_batches_with_many_jobs(
+    local: LocalExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ChunkSizer, "size", lambda _: 50)
+    parallel = Parallel(n_jobs=8)
+    assert parallel(iter(doubles(316))) == list(range(0, 632, 2))
+    assert parallel.n_dispatched_batches == 8 + 300 // 50
 
 
 @pytest.mark.long
