@@ -164,7 +164,7 @@ def test_the_time_limit_ends_the_call(bench):
 def test_an_output_that_cannot_travel_ends_the_call(bench, script, reason):
     ended = bench.run(script)
     assert ended.status == Status.OUTPUT_LIMIT
-    assert reason in ended.output.decode()
+    assert reason.encode() in ended.output.partition(b"\0")[0]
     assert not bench.spool.exists()
 
 
