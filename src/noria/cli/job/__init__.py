@@ -42,12 +42,17 @@ COMMANDS: Final = {
         "job.dispute:dispute", "Take a job's invalid results to the court, and collect the refund."
     ),
     "list": Lazy("job.commands:list_jobs", "List the jobs of this machine and of its wallet, newest first."),
-    "show": Lazy("job.commands:show", "Show a job's spending, progress, miners and disputes."),
+    "show": Lazy(
+        "job.commands:show",
+        "Show a job's spending, miners and disputes, and its calls, the running and failed ones first.",
+    ),
     "explain": Lazy("job.commands:explain", "Explain a job's state, or why it is waiting."),
     "collect": Lazy(
         "job.collect:collect", "Fetch the files of a submitted script, or the results of a detached job."
     ),
-    "cancel": Lazy("job.commands:cancel", "Cancel a job and recover its unspent budget."),
+    "cancel": Lazy(
+        "job.commands:cancel", "Cancel a job and recover its unspent budget, or cancel one of its calls."
+    ),
     "logs": Lazy(
         "job.logs:logs",
         "Print each call's log, up to 16 KiB. The logs of a confidential job are not stored.",
