@@ -106,7 +106,7 @@ def test_search_finds_things_or_keeps_the_input(tab, dev):
         " 7 ": "Block 7",
         receipt["transactionHash"]: "21,000 of 200,000",
         "AB" * 20: "1.000000000000000001 NOR",
-        receipt["blockHash"]: "succeeded",
+        receipt["blockHash"]: "Parent",
         f"tx {receipt['transactionHash']}": "21,000 of 200,000",
     }.items():
         tab.search(query)
