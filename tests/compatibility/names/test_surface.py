@@ -13,12 +13,15 @@ REMOVED = [
     "python: noria.NativeExecutor.submit_command takes no nonce any more",
 ]
 """What has gone on purpose. The change log gives each its upgrade step."""
+INTERNAL = ("python: noria.PoolIterator.receive ", "python: noria.PoolResult.receive ")
+"""Only a pool calls these methods, and no document has shown them."""
 
 
 @pytest.mark.long
 def test_everything_of_the_release_is_there() -> None:
     released = json.loads(Path(__file__).with_name("surface.json").read_text())
-    assert [each for each in broken(released, surface()) if each not in REMOVED] == []
+    found = broken(released, surface())
+    assert [each for each in found if each not in REMOVED and not each.startswith(INTERNAL)] == []
 
 
 CALL = [["fn", "either", "required"], ["size", "name", "optional"]]

@@ -267,7 +267,6 @@ class JobView(msgspec.Struct, frozen=True):
     assign_blocks: int = 0
     replicated: int = 0
     is_native: bool = False
-    is_group: bool = False
     spent_earlier: str = "0"
     linger_seconds: float = 0.0
     detached: DetachedView | None = None
@@ -283,6 +282,7 @@ class JobView(msgspec.Struct, frozen=True):
     note: str = ""
     calls: int | None = None
     calls_done: int | None = None
+    is_group: bool = False
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
