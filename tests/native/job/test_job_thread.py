@@ -39,6 +39,8 @@ def job_thread(budget="10 NOR", spool=None, **options) -> Iterator[NativeJobThre
     settings = settings_of(budget, {"replicas": 1, **options}, warns_of_waits=False)
     thread = NativeJobThread(settings)
     thread.spool_folder = spool
+    # The plain futures of these tests cannot have rows in the table of calls.
+    thread._recorder.add = lambda *_, **__: None
     try:
         yield thread
     finally:
