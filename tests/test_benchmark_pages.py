@@ -78,6 +78,13 @@ def test_the_index_shows_the_recorded_short_calls(case: str) -> None:
     assert (result, shown_python) == (ratio, python)
 
 
+def test_the_index_shows_the_recorded_entrances() -> None:
+    recorded = re.findall(r"(?m)^(\d.*?)  .* ([\d.]+ ×) +≤ (.*)$", read(report.RESULTS / "entrances.txt"))
+    section = read(figures.INDEX).partition("## Entrances")[2].partition("\n## ")[0]
+    assert len(recorded) == 6
+    assert [(case.replace("`", ""), *rest) for case, _, *rest in table_rows(section)] == recorded
+
+
 def test_rows_of_one_commit_name_their_pythons_and_share_a_footnote() -> None:
     other = RECORD | {"machine": "a PC, Python 3.98", "second_peer": [4]}
     text = figures.table({"call": RECORD, "data": other})
