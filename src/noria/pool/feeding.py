@@ -187,7 +187,7 @@ class MapFeeder:
             self._stream(state, slice(alone, None), REST_PARTS)
         with self._changed:
             if state.items and not is_recalled:
-                # A later chunk may have waited for this one at its miner, and waiting is no long call.
+                # A later chunk may have waited for this one at its miner. That time must not count.
                 for later in takewhile(lambda each: each is not state, reversed(self._running.values())):
                     later.running_since = None
             del self._running[future]

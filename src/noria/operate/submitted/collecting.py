@@ -104,7 +104,7 @@ async def collect_files(link: ScriptLink, record: ScriptRecord, found: Collected
             if found.state.phase != "ended" or found.missing or found.held:
                 return
             await _save_log(link, folder / LOG, found)
-            # The script may have removed its table, which is no reason to keep its folder.
+            # Collecting must also succeed if the script has removed its table of calls.
             with suppress(HostRefused, LogTooLong, JournalError), opened_journal() as journal:
                 if stored := journal.find(record.job or 0, Hash32(record.genesis)):
                     await fetch_calls(link, journal, stored)
