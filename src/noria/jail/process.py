@@ -58,7 +58,8 @@ ALLOW_NAMESPACES: Final = (
     "allow unprivileged user namespaces. On Ubuntu 24.04, install `apparmor-profiles` and run `sudo "
     "ln -s /usr/share/apparmor/extra-profiles/bwrap-userns-restrict /etc/apparmor.d/` and `sudo "
     "apparmor_parser -r /etc/apparmor.d/bwrap-userns-restrict` (on a desktop, that profile can keep Flatpak "
-    "programs from saving files); elsewhere, check the sysctls `user.max_user_namespaces` and "
+    "programs from saving files). It serves only /usr/bin/bwrap, so no other bwrap, such as conda's, may "
+    "come before that on PATH. Elsewhere, check the sysctls `user.max_user_namespaces` and "
     "`kernel.unprivileged_userns_clone`, or the container's options"
 )
 BIND_FOLDERS: Final = (

@@ -22,6 +22,7 @@ class Hardware:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.entries = []
+        self.bridges = {}
 
     def place(self, path):
         place = self.root / path.lstrip("/")
@@ -39,7 +40,7 @@ class Hardware:
 
     def card(self, bus):
         address = f"0000:{bus:02x}:00.0"
-        folder = f"devices/pci0000:00/{address}"
+        folder = f"devices/pci0000:00/{self.bridges.get(bus, '')}{address}"
         self.place(f"sys/{folder}/label").write_text(f"card-{bus:x}\n")
         self.place(f"sys/bus/pci/devices/{address}").symlink_to(f"../../../{folder}")
         return f"sys/{folder}"

@@ -52,7 +52,7 @@ def test_a_batch_job_offers_only_what_it_was_granted(hardware, monkeypatch, gran
         nodes("0,1")
 
 
-@pytest.mark.parametrize("grant", [None, "", "NoDevFiles", "10000", "GPU-a", "MIG-a0"])
+@pytest.mark.parametrize("grant", [None, "", "NoDevFiles", "10000", "GPU-a"])
 def test_no_grant_means_no_gpu(hardware, monkeypatch, grant):
     hardware.nvidia(0)
     hardware.nvidia(1)
@@ -61,6 +61,23 @@ def test_no_grant_means_no_gpu(hardware, monkeypatch, grant):
         monkeypatch.setenv("CUDA_VISIBLE_DEVICES", grant)
     with pytest.raises(GpuUnavailable, match="request a GPU from the batch system"):
         nodes()
+
+
+def test_a_grant_of_a_part_of_a_gpu_is_named(hardware, monkeypatch):
+    hardware.nvidia(0, mig="Enabled")
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "MIG-a0")
+    with pytest.raises(GpuUnavailable, match="names a MIG instance, but calls get whole GPUs"):
+        nodes()
+
+
+@pytest.mark.parametrize("former", ["", "<cuda_version>Deprecated</cuda_version>"])
+def test_a_new_driver_tells_its_cuda_under_another_name(hardware, former):
+    hardware.nvidia(0)
+    report = hardware.place("report")
+    fields = f"{former}<cuda_umd_version>14.1</cuda_umd_version>"
+    report.write_text(report.read_text().replace("<cuda_version>13.0</cuda_version>", fields))
+    (gpu,) = find_gpus("all")
+    assert (gpu.cuda_major, gpu.cuda_minor) == (14, 1)
 
 
 def test_an_ambiguous_grant_is_refused(hardware, monkeypatch):

@@ -59,6 +59,26 @@ def test_a_call_sees_only_its_own_gpu_and_the_next_call_none(hardware, new_bench
         words(start(bench, [2]))
 
 
+def test_a_call_finds_its_gpus_and_their_bridges_as_nccl_does_but_no_other_device(hardware, new_bench):
+    switch = "0000:00:01.0/0000:01:00.0"
+    hardware.bridges = {0xA0 + n: f"{switch}/0000:02:0{n}.0/" for n in range(4)}
+    for minor in range(3):
+        hardware.nvidia(minor)
+    disk = hardware.root / hardware.card(0xA3)
+    driver = hardware.place("sys/bus/pci/drivers/nvidia/bind").parent
+    for device in list(hardware.root.glob("sys/devices/**/0000:*.0")):
+        (device.parent / "pci_bus" / device.name[:7]).mkdir(parents=True, exist_ok=True)
+        for name in "class", "config":
+            (device / name).write_text(f"{name}-{device.name[5:10]}\n")
+        if (device / "label").exists() and device != disk:
+            (device / "driver").symlink_to(driver)
+            (driver / device.name).symlink_to(device)
+    script = "cat /sys/class/pci_bus/*/../../*.0/class /sys/class/pci_bus/*/../../*.0/config"
+    bridges = {"class-00:01", "class-01:00", "class-02:00", "class-02:01"}
+    own = {"class-a0:00", "config-a0:00", "class-a1:00", "config-a1:00"}
+    assert words(start(new_bench(), [0, 1], script)) == {*bridges, *own, "class-a2:00"}
+
+
 @pytest.mark.long
 def test_a_call_in_the_project_view_has_its_gpu_and_pays_for_its_waits(hardware, tmp_path):
     hardware.nvidia(2)

@@ -70,7 +70,7 @@ def _torch_problem(torch: Path, gpu: Gpu) -> str:
 
 
 def _jax_problem(packages: Path, gpu: Gpu) -> str:
-    platform, extra = ("cuda", "cuda12") if gpu.vendor == "NVIDIA" else ("rocm", "rocm")
+    platform, extra = ("cuda", "cuda12") if gpu.vendor == "NVIDIA" else ("rocm", "rocm7-local")
     if any(packages.glob(f"jax_plugins/*{platform}*")):
         return ""
     return f'install JAX\'s plugin, and pass packages=["jax[{extra}]"]'

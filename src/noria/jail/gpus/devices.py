@@ -27,6 +27,11 @@ DRIVER_FOLDERS: Final = {
     ),
 }
 """What each driver's libraries read. In a jail, the links to other devices lead nowhere."""
+BRIDGE_FILES: Final = (
+    *("class", "vendor", "device", "subsystem_vendor", "subsystem_device"),
+    *("max_link_speed", "max_link_width", "numa_node"),
+)
+"""What NCCL reads of each PCI bridge between a GPU and the processor."""
 
 
 class GpuUnavailable(Error, ValueError):
@@ -47,9 +52,9 @@ class Gpu:
         Whether it is in NVIDIA's MIG mode.
     is_integrated
         Whether it has as little memory of its own as the graphics inside an AMD processor.
-    cuda_major, capability
-        The newest CUDA that its driver runs, such as 13, and its architecture, such as 86 for ``sm_86``.
-        Each is 0 if it is unknown.
+    cuda_major, cuda_minor, capability
+        The newest CUDA that its driver runs, such as 13 and 2, and its architecture, such as 86 for
+        ``sm_86``. Each is 0 if it is unknown.
     """
 
     vendor: Vendor
@@ -62,6 +67,7 @@ class Gpu:
     is_split: bool = False
     is_integrated: bool = False
     cuda_major: int = 0
+    cuda_minor: int = 0
     capability: int = 0
 
     def __str__(self) -> str:
@@ -71,6 +77,11 @@ class Gpu:
 def on_host(path: str) -> Path:
     """Return where this process finds a file of a driver."""
     return ROOT / path.lstrip("/")
+
+
+def resolved(link: str) -> str:
+    """Return the path to which a link of a driver leads."""
+    return f"/{on_host(link).resolve().relative_to(ROOT)}"
 
 
 def sizes_of(gpus: Sequence[Gpu]) -> tuple[int, ...]:
@@ -100,8 +111,36 @@ def jail_options(gpus: Sequence[Gpu]) -> list[object]:
     for folder in (*COMMON_FOLDERS, *DRIVER_FOLDERS[vendor], *(gpu.folder for gpu in gpus)):
         if on_host(folder).is_dir():
             words += "--ro-bind", on_host(folder), folder
+    words += _topology_options(gpus)
     # ROCm needs no variable: it skips each GPU whose render node is missing.
     if vendor == "NVIDIA":
         # As in a container, CUDA counts only the GPUs that have a node. vLLM would fail on UUIDs.
         words += "--setenv", "CUDA_VISIBLE_DEVICES", ",".join(map(str, range(len(gpus))))
+    return words
+
+
+def _topology_options(gpus: Sequence[Gpu]) -> list[object]:
+    """Show where the GPUs sit, by which NCCL chooses its paths between them.
+
+    A bridge's whole folder would include all devices behind it, such as disks and network cards. Of the
+    driver's other GPUs, NCCL needs only the class: it takes an NVLink peer without one for an NVSwitch.
+    """
+    own = [Path(gpu.folder) for gpu in gpus]
+    driver = f"{own[0]}/driver"
+    peers = (Path(resolved(f"{driver}/{link.name}")) for link in on_host(driver).glob("*:*"))
+    files: dict[Path, Sequence[str]] = dict.fromkeys(peers, ("class",))
+    files |= {bridge: BRIDGE_FILES for folder in own for bridge in folder.parents if ":" in bridge.name}
+    files |= dict.fromkeys(own, ())
+    words: list[object] = []
+    buses = set()
+    for device, names in files.items():
+        # NCCL finds the device 0000:01:00.0 as /sys/class/pci_bus/0000:01/../../0000:01:00.0.
+        bus = device.parent / "pci_bus" / device.name.rpartition(":")[0]
+        if on_host(str(bus)).is_dir():
+            buses.add(bus)
+            for name in names:
+                if (file := on_host(f"{device}/{name}")).exists():
+                    words += "--ro-bind", file, device / name
+    for bus in sorted(buses):
+        words += "--dir", bus, "--symlink", bus, f"/sys/class/pci_bus/{bus.name}"
     return words

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
-from noria.jail.gpus.devices import SHARED_NODES, Gpu, GpuUnavailable, Vendor, on_host
+from noria.jail.gpus.devices import SHARED_NODES, Gpu, GpuUnavailable, Vendor, on_host, resolved
 from noria.jail.scopes import is_batch_job
 
 SECONDS_MAX: Final = 60
@@ -99,6 +99,8 @@ def _granted(installed: Sequence[Gpu]) -> list[Gpu]:
 def _problem(gpu: Gpu, granted: Sequence[Gpu]) -> str:
     if gpu not in granted:
         variable = _variable(gpu.vendor)
+        if "MIG-" in os.environ.get(variable, ""):
+            return f"is not in {variable}, which names a MIG instance, but calls get whole GPUs: request one"
         return f"is not in {variable}: request a GPU from the batch system, or correct the variable"
     if gpu.is_split:
         return "is in MIG mode, but calls get whole GPUs: turn that off"
@@ -122,10 +124,6 @@ def _may_open(node: Path) -> bool:
     return os.access(node, os.R_OK | os.W_OK) and (os.geteuid() != 0 or mode & 0o6 == 0o6)
 
 
-def _resolved(link: str) -> str:
-    return f"/{on_host(link).resolve().relative_to(on_host('/'))}"
-
-
 def _nvidia_gpus() -> list[Gpu]:
     # A cluster's machines often all have the program, whatever their hardware.
     if shutil.which("nvidia-smi") is None or not on_host("/sys/module/nvidia").is_dir():
@@ -135,9 +133,12 @@ def _nvidia_gpus() -> list[Gpu]:
         words = (report.stdout + report.stderr).decode(errors="replace").split()
         raise OSError(f"nvidia-smi says: {' '.join(words)}")
     root = ElementTree.fromstring(report.stdout)
-    cuda = re.match(r"[0-9]{1,3}", root.findtext("cuda_version", ""))
+    # Driver 610 deprecates the second name.
+    versions = " ".join(root.findtext(name, "") for name in ("cuda_umd_version", "cuda_version"))
+    found = re.search(r"([0-9]{1,3})\.([0-9]{1,3})", versions)
+    cuda = (int(found[1]), int(found[2])) if found else (0, 0)
     capabilities = _capabilities()
-    return [_nvidia_gpu(entry, int(cuda[0]) if cuda else 0, capabilities) for entry in root.findall("gpu")]
+    return [_nvidia_gpu(entry, cuda, capabilities) for entry in root.findall("gpu")]
 
 
 def _capabilities() -> dict[str, int]:
@@ -151,7 +152,7 @@ def _capabilities() -> dict[str, int]:
     return {uuid: int(major + minor) for uuid, major, minor in rows}
 
 
-def _nvidia_gpu(entry: ElementTree.Element, cuda_major: int, capabilities: dict[str, int]) -> Gpu:
+def _nvidia_gpu(entry: ElementTree.Element, cuda: tuple[int, int], capabilities: dict[str, int]) -> Gpu:
     def field(path: str) -> str:
         return entry.findtext(path, "").strip()
 
@@ -166,10 +167,11 @@ def _nvidia_gpu(entry: ElementTree.Element, cuda_major: int, capabilities: dict[
         name=field("product_name"),
         memory_bytes=int(memory[1]) << 20 if memory else 0,
         node=f"/dev/nvidia{field('minor_number')}",
-        folder=_resolved(f"/sys/bus/pci/devices/{int(domain, 16):04x}:{address}"),
+        folder=resolved(f"/sys/bus/pci/devices/{int(domain, 16):04x}:{address}"),
         has_display=field("display_active") == "Enabled",
         is_split=field("mig_mode/current_mig") == "Enabled",
-        cuda_major=cuda_major,
+        cuda_major=cuda[0],
+        cuda_minor=cuda[1],
         capability=capabilities.get(field("uuid"), 0),
     )
 
@@ -187,7 +189,7 @@ def _amd_gpus() -> list[Gpu]:
 
 def _amd_gpu(place: Path, facts: dict[str, int]) -> Gpu:
     render = f"renderD{facts['drm_render_minor']}"
-    folder = _resolved(f"/sys/class/drm/{render}/device")
+    folder = resolved(f"/sys/class/drm/{render}/device")
     banks = map(_properties, place.glob("mem_banks/*"))
     connectors = on_host(folder).glob("drm/card*/card*/enabled")
     version = facts.get("gfx_target_version", 0)
