@@ -5,6 +5,7 @@ from concurrent.futures import wait
 import pytest
 
 from noria import NativeExecutor
+from noria.client.maps.call_costs import CallCosts
 from noria.jail.protocol.joined import JoinedRun
 from noria.primitives.errors import InvalidOption
 from tests.native.jails import require_jail
@@ -18,6 +19,11 @@ pytestmark = pytest.mark.long
 def executor(tmp_path, monkeypatch):
     require_jail()
     monkeypatch.chdir(tmp_path)
+    # On a busy machine a single call fills a local unit, and none would join. So each counts as 1 ms.
+    note = CallCosts.note
+    monkeypatch.setattr(
+        CallCosts, "note", lambda costs, calls, _, *rest: note(costs, calls, calls / 1e3, *rest)
+    )
     made = NativeExecutor.local(2, memory="256 MiB", output="out", logs=False, progress=False)
     with made:
         yield made
