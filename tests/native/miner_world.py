@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -64,6 +65,7 @@ class World:
     gpus: tuple = ()
     has_project: bool = True
     allowed: AllowList = field(default_factory=AllowList)
+    installer: Callable | None = None
     miner: Miner = field(init=False)
 
     def has_command(self, name):
@@ -77,6 +79,10 @@ class World:
         self.runs[-1].project = project
         self.runs[-1].requester = requester
         return self.runs[-1]
+
+    def install(self, call, builds, requester, run, held):
+        if self.installer is not None:
+            self.installer(call, builds, requester, run, held)
 
     def release(self, owner):
         pass

@@ -9,7 +9,7 @@ import secrets
 import sys
 import threading
 import time
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
@@ -180,6 +180,15 @@ class Machine:
     def commands(self) -> set[str]:
         """Return the names of the programs that calls find."""
         return self.view.commands()
+
+    def install(self, call: Call, builds: str, requester: str, run: Run, held: ExitStack) -> None:
+        """Put a call's packages into the cache, where they stay until `held` closes. This needs no cores.
+
+        `run` shows the progress, and stops the work. Raises `MachineFailure` or `CancelledError`.
+        """
+        if call.conda:
+            self._conda.use(call, requester, run, held)
+        self._packages_of(call, partial(self._installed, call, builds, run, (), held), held)
 
     def start(
         self,
@@ -408,7 +417,8 @@ class Machine:
 
         requester = order.requester or f"job {lane.owner}"
         conda = self._conda.use(order.call, requester, order.run, stack) if order.call.conda else None
-        packages, lane.notes = self._packages_of(order, stack)
+        install = partial(self._installed, order.call, order.builds, order.run, order.gpus, stack)
+        packages, lane.notes = self._packages_of(order.call, install, stack, order.driver)
         keep_gpus = stack.enter_context(claim_gpus(order.gpus, on_wait))
         order.run.note = ""
         number = next(self._numbers)
@@ -454,34 +464,37 @@ class Machine:
                 self._retire(lane)
         return lane.orders.get()
 
-    def _packages_of(self, order: QueuedCall, stack: ExitStack) -> tuple[list[Path], bytes]:
-        call = order.call
+    def _packages_of(
+        self,
+        call: Call,
+        install: Callable[[Path], list[Path]],
+        stack: ExitStack,
+        driver: DriverJail | None = None,
+    ) -> tuple[list[Path], bytes]:
         if call.python:
             if call.python not in self.pythons:
                 raise MachineFailure(f"this machine has no Python {call.python}: {how_to_add(call.python)}")
-            return self._installed(self.view.pythons[call.python].program, order, stack), b""
-        if call.command_packages is None and order.driver is None:
+            return install(self.view.pythons[call.python].program), b""
+        if call.command_packages is None and driver is None:
             return [], b""
         venv = self._folder / f"venv-{secrets.token_hex(8)}"
         stack.callback(remove_folder, venv)
-        install = partial(self._installed, order=order, stack=stack)
-        if order.driver is not None:
-            return order.driver.create_venv(venv, install(order.driver.python.program)), b""
+        if driver is not None:
+            return driver.create_venv(venv, install(driver.python.program)), b""
         return CommandEnvironment(self.view, venv, install, are_own=self._packages is None).create(call)
 
-    def _installed(self, python: Path, order: QueuedCall, stack: ExitStack) -> list[Path]:
-        call = order.call
-        run = order.run
+    def _installed(
+        self, call: Call, builds: str, run: Run, gpus: Sequence[Gpu], stack: ExitStack, python: Path
+    ) -> list[Path]:
         if self._packages is None:
             return self._own_packages(python)
         if not call.packages:
             return []
         on_note = partial(setattr, run, "note")
-        builds = wanted_builds(order.builds)
-        use = self._packages.use(python, call.packages, run.stopping, on_note, builds)
+        use = self._packages.use(python, call.packages, run.stopping, on_note, wanted_builds(builds))
         folder = stack.enter_context(use)
-        if order.gpus:
-            check_builds(folder, order.gpus)
+        if gpus:
+            check_builds(folder, gpus)
         return [folder.absolute()]
 
     def _own_packages(self, python: Path) -> list[Path]:

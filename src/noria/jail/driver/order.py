@@ -47,6 +47,9 @@ class DriverOrder:
     is_paid: bool = field(default=False, init=False)
     is_waiting: bool = field(default=False, init=False)
     ticket: str | None = field(default=None, init=False)
+    software: None = field(default=None, init=False)
+    is_installed: bool = field(default=True, init=False)
+    installation_problem: str = field(default="", init=False)
 
     @property
     def key(self) -> Driver:
@@ -61,6 +64,9 @@ class DriverOrder:
     def load(self) -> int:
         """Return 0, so that the order always fits."""
         return 0
+
+    def install(self, unit: OrderedUnit) -> None:
+        """Do nothing. A driver has no cores to spare, so its jail installs its packages."""
 
     def start(self, unit: OrderedUnit) -> Future[FinishedUnit]:
         """Wait for the driver's end."""

@@ -11,7 +11,8 @@ Terms:
 - An *orphan* is a resumable run whose jobs have ended. It goes on until ordered work needs its cores.
 
 `host.Host` makes offers and checks orders for the market's miner. `runs.Runs` starts their calls on the
-machine, or attaches them to a running call or a kept result. `link.OrdersLink` leads a call's requests
+machine, or attaches them to a running call or a kept result. `installations.Installations` provides their
+packages before that. `link.OrdersLink` leads a call's requests
 for the project to its client. `kept.KeptResults` stores the results, and
 copies the large files of paid ones into the cache of uploads.
 

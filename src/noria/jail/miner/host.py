@@ -15,6 +15,7 @@ from noria.jail.driver.hosting import NO_CONSENT, DriverRefused, Drivers
 from noria.jail.driver.order import DriverOrder
 from noria.jail.gpus.devices import sizes_of
 from noria.jail.machine import Machine, MachineSettings
+from noria.jail.miner.installations import software_of
 from noria.jail.miner.kept import KeptResult, KeptResults, Key
 from noria.jail.miner.places import (
     NO_MACHINE,
@@ -367,6 +368,8 @@ class Host:
                 return Refused(unit.number, "machine", f"this miner {error}")
             return DriverOrder(driver, name, input_id, input_bytes(unit))
         order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
+        if not isinstance(self._machine, MachineCluster):
+            order.software = software_of(assignment.record.id, call)
         self._runs.adopt(order)
         self._forget_if_distrusted(order.key)
         problem = problem or price_lack(self._settings.gpu_cores, call)
@@ -461,6 +464,7 @@ class Host:
         owners = {
             each.jail_owner for each in assignments if not each.closing and (each.units or not each.flush)
         }
+        self._runs.installations.sweep(owners)
         for owner in self._owners - owners:
             self._tasks.spawn(asyncio.to_thread(self._machine.release, owner))
         self._owners &= owners

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import structlog
 
@@ -23,6 +23,7 @@ from noria._core import MachineFailure
 from noria.jail.connections.repeats import with_repeat
 from noria.jail.gpus.devices import choose_gpus, sizes_of
 from noria.jail.machine import Machine, MachineSettings, Run
+from noria.jail.miner.installations import Installation, Installations
 from noria.jail.miner.kept import ROW_BYTES_MAX, KeptResult, KeptResults, Key
 from noria.jail.miner.link import OrdersLink
 from noria.jail.miner.places import MachineCluster, QueuedRun
@@ -101,6 +102,8 @@ class CallOrder:
     input_bytes: int
     future: Future[FinishedUnit] = field(default_factory=Future)
     kept: KeptResult | None = None
+    software: Hashable | None = None
+    installation: Installation | None = None
 
     @property
     def key(self) -> Key:
@@ -171,8 +174,23 @@ class CallOrder:
     @property
     def note(self) -> str:
         """What the started call waits for."""
-        running = self.runs.running.get(self.key)
-        return running.run.note if running is not None and running.run is not None else ""
+        source = self.runs.running.get(self.key) or self.installation
+        return source.run.note if source is not None and source.run is not None else ""
+
+    @property
+    def is_installed(self) -> bool:
+        """Whether the call's packages let it start."""
+        return self.software is None or self.runs.installations.is_ready(self.software) or self.is_known
+
+    @property
+    def installation_problem(self) -> str:
+        """Why its installation has failed; empty if it has not."""
+        return "" if self.installation is None else self.installation.problem
+
+    def install(self, unit: OrderedUnit) -> None:
+        """Begin to install the call's packages, or join the installation of the job's other calls."""
+        load = partial(load_parts, self.runs.uploads, unit.parts[1:])
+        self.installation = self.runs.installations.begin(self.software, unit.assignment, self.call, load)
 
     def load(self) -> int:
         """Return the machine's load with this call."""
@@ -188,6 +206,8 @@ class CallOrder:
     def stop(self, *, may_be_resumed: bool) -> None:
         """Withdraw the order."""
         self.future.cancel()
+        if self.installation is not None:
+            self.runs.installations.sweep()
         running = self.runs.running.get(self.key)
         if running is not None and self in running.orders:
             running.orders.remove(self)
@@ -249,6 +269,8 @@ class Runs:
     shared
         For the own unit of a long call, the resumable unit that it has joined. A later job seeks the former,
         and must order it on the same terms, because it pays for the run.
+    installations
+        Only the calls of a miner without a cluster use them.
     memory_bytes
         What services leave of the own machine's memory.
     """
@@ -267,6 +289,7 @@ class Runs:
         self.memory_bytes = settings.memory_bytes
         self.kept = kept
         self._on_change = on_change
+        self.installations = Installations(cast("Machine", machine), on_change)
         self.running: dict[Key, Running] = {}
         self.shared: dict[tuple[Key, Call], Key] = {}
         self._reserved: set[Running] = set()
@@ -281,6 +304,7 @@ class Runs:
             self.kill(key, "this miner is shutting down")
         self.set_waiting(False)
         await self._tasks.stop()
+        await self.installations.close()
 
     @property
     def placed(self) -> list[Call]:

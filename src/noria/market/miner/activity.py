@@ -32,7 +32,7 @@ from noria.market.miner.assignment import Assignment
 from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.context import MinerContext
 from noria.market.miner.pause import Pause
-from noria.market.miner.scheduling.waits import CallWait, grouped
+from noria.market.miner.scheduling.waits import CallWait, WaitReason, grouped
 from noria.market.miner.units import UnitStage
 from noria.primitives.types import Address
 
@@ -118,8 +118,9 @@ class ActivityServer:
         for assignment in assignments:
             key = assignment.record.job, assignment.principal, assignment.is_native
             waits[assignment.record.job] += self._assignments.scheduler.waits(assignment)
+            waits[key[0]] += [CallWait(unit.number, WaitReason.PACKAGES) for unit in assignment.installing]
             for unit in assignment.units.values():
-                # A started unit may still wait, for a worker or for a machine of the cluster.
+                # A started unit may still wait, for a worker, for packages or for a machine of the cluster.
                 if unit.state is UnitStage.RUNNING and unit.spent_seconds:
                     running[key].append((unit.cores, unit.spent_seconds))
                 elif unit.state in (UnitStage.QUEUED, UnitStage.RUNNING):
@@ -173,4 +174,4 @@ def _undelivered(assignment: Assignment) -> int:
     # A driver has no cores. It runs for days, and starts again with the node.
     started = sum(unit.cores > 0 and not unit.is_queued for unit in assignment.units.values())
     is_awaited = not (assignment.is_detached or assignment.closing)
-    return started + (len(assignment.results) if is_awaited else 0)
+    return started - len(assignment.installing) + (len(assignment.results) if is_awaited else 0)

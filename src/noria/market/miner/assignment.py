@@ -129,6 +129,9 @@ class Assignment:
         The length of the latest output, if it is in the blob store; otherwise 0.
     unplaced
         The started units that waited for a machine at the latest poll. The requester sees them as queued.
+    installing
+        The native calls that have left the queue until their packages are ready. They reserve nothing, but
+        the requester sees them as running, or it would move them and waste the installation.
     logs
         The live logs of started units, until they fail or their results are acknowledged.
     stale_outputs
@@ -185,6 +188,7 @@ class Assignment:
         self.failures: dict[int, Failure] = {}
         self.logs: dict[int, LogBuffer] = {}
         self.running = 0
+        self.installing: list[OrderedUnit] = []
         self.durable_earned = record.earned
         self.stale_outputs: list[BlobId] = []
         self.generation = 0
@@ -471,6 +475,14 @@ class Assignment:
         self.streams.add(unit)
         if self.orders is not None:
             self.orders.on_begin(unit)
+        return unit
+
+    def set_aside(self) -> OrderedUnit:
+        """Move the next unit to `installing`. It returns with `put_back`, and that counts as no start."""
+        unit = self._queue.popleft()
+        unit.state = UnitStage.RUNNING
+        self.running += 1
+        self.installing.append(unit)
         return unit
 
     def finish(self, unit: OrderedUnit, finished: FinishedUnit) -> None:

@@ -109,6 +109,21 @@ class NativeOrder(Protocol):
     def note(self) -> str:
         """What the call waits for after its start; empty while it runs."""
 
+    @property
+    def software(self) -> Hashable | None:
+        """What it shares with the calls that have the same installation; None if it needs none."""
+
+    @property
+    def is_installed(self) -> bool:
+        """Whether the call's packages let it start. On a cluster they do, because an agent installs them."""
+
+    @property
+    def installation_problem(self) -> str:
+        """Why its installation has failed; empty if it has not."""
+
+    def install(self, unit: OrderedUnit) -> None:
+        """Begin to install its packages, which reserves nothing. The host's `on_change` tells of the end."""
+
     def load(self) -> int:
         """Return `NativeHost.load` as it would be after the start of this call."""
 
@@ -130,7 +145,7 @@ class NativeHost(Protocol):
     uploads
         The inputs and folders of native jobs, apart from those that strangers may send.
     on_change
-        Called when cores or storage have become free.
+        Called when cores or storage have become free, or an installation has ended.
     """
 
     uploads: UploadStore

@@ -246,7 +246,8 @@ class UnitScheduler:
         if self.rest or not self._is_within_quota(assignment, unit.cores):
             return False
         if unit.native is not None:
-            return self.native is not None and self.native.has_storage(assignment.principal)
+            has_storage = self.native is not None and self.native.has_storage(assignment.principal)
+            return has_storage and unit.native.is_installed
         has_room = self._is_for_cluster(assignment) or self._lane(assignment).has_room
         return has_room and self._has_storage(assignment)
 
@@ -436,6 +437,7 @@ class UnitScheduler:
         ):
             if self._queue is not None:
                 self._queue.end_wait()
+                self._follow_installations(self._queue)
                 backlog = (each for each in self._assignments.values() if each.has_backlog)
                 self._shares.set_waiting(backlog, self.workers)
             ready = sorted(filter(self._is_ready, self._assignments.values()), key=self._shares.rank)
@@ -457,6 +459,13 @@ class UnitScheduler:
                 return
             self._take_turn(startable[0])
 
+    def _follow_installations(self, queue: CallQueue) -> None:
+        """Begin each job's next installation before its turn, so that the turn finds the packages ready."""
+        for each in self._assignments.values():
+            queue.take_back(each)
+            while queue.may_set_aside(each) and self._is_open_to(each):
+                queue.set_aside(each)
+
     def _is_crowded(self, host: NativeHost) -> bool:
         """Return whether ordered work may wait in the cluster for cores that calls would give up."""
         if self._cluster is None or not self._cluster.cores:
@@ -467,6 +476,10 @@ class UnitScheduler:
         return is_unplaced or host.load + self._ordinary.in_pool > self.workers
 
     def _take_turn(self, assignment: Assignment) -> None:
+        # A call from further back in its queue may lack its packages when it is chosen for the gap.
+        if self._queue is not None and self._queue.may_set_aside(assignment):
+            self._queue.set_aside(assignment)
+            return
         unit = assignment.begin()
         if self._queue is not None and assignment.is_native:
             self._queue.on_begin(unit)
@@ -492,6 +505,10 @@ class UnitScheduler:
         if unit.native is not None and unit.state is UnitStage.RUNNING:
             assignment = unit.assignment
             unit.native.stop(may_be_resumed=assignment.closing and not assignment.is_called_off)
+            if unit.is_installing:
+                self._loop.call_soon(
+                    self._reschedule, assignment
+                )  # It has no future whose end would do this.
 
     def _begin(self, unit: OrderedUnit) -> None:
         if unit.native is not None:

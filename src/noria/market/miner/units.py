@@ -110,6 +110,11 @@ class OrderedUnit:
         return self.state is UnitStage.QUEUED and self.assignment.units.get(self.number) is self
 
     @property
+    def is_installing(self) -> bool:
+        """Whether the unit is a call that is set aside until its packages are ready."""
+        return self in self.assignment.installing
+
+    @property
     def cores(self) -> int:
         """The cores that the unit needs."""
         return 1 if self.native is None else self.native.cores
@@ -141,7 +146,7 @@ class OrderedUnit:
         if self.finished is not None:
             return self.finished.milliseconds / 1000 + 0.001
         if self.native is not None:
-            has_begun = self.state is UnitStage.RUNNING and not self.native.is_waiting
+            has_begun = self.state is UnitStage.RUNNING and not (self.native.is_waiting or self.is_installing)
         else:
             has_begun = self.future is not None and (self.future.running() or self.future.done())
         return time.monotonic() - self.begun_seconds if has_begun else 0.0

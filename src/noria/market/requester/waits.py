@@ -26,6 +26,7 @@ WAITS_AT_MACHINE: Final = {
     "owner": "behind the calls of the machine's owner",
     "account": "for the same user's calls to end (--cores-per-member), or their results to be fetched",
     "agents": "for room on a machine of the cluster",
+    "packages": "for packages to be installed",
     "ahead": "behind this job's own calls",
     UNKNOWN: "for an unknown reason",
 }

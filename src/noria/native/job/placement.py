@@ -336,7 +336,8 @@ class CallMover:
                     awaited.add(target)
                     source.recall(attempt)
                     continue
-                if attempt.has_run_long:
+                # One that is back in a queue has spent its time on an installation.
+                if attempt.has_run_long and not attempt.queued_seconds:
                     count_interruption(unit)
                 source.cancel(attempt)
                 if unit.work.may_repeat():

@@ -9,6 +9,7 @@ may idle.
   neither reservations nor latest starts.
 - On one machine, `calls` refines the order of native calls. A large call gets a *reservation*, and *holds*
   keep room for calls that are on their way.
+- `calls` also sets a call aside while its packages are installed, in which time it reserves nothing.
 - `backfill` lets later calls use the *gap* before a reservation, by the `timeline` of the time limits.
 - `waits` names the reasons for which calls wait, and `bounds` says for how long at most.
 

@@ -25,7 +25,8 @@ class KnownWork:
         stays = host.stays()
         whole = host.whole
         machine = Shape(min(whole.cores, cores_max), whole.memory_bytes, whole.gpus)
-        queued = [(each, unit.native) for each in assignments for unit in each.queue if unit.native]
+        waiting = (unit for each in assignments for unit in (*each.installing, *each.queue))
+        queued = [(unit.assignment, unit.native) for unit in waiting if unit.native]
         own = {unit.native.key for unit in job.units.values() if unit.native}
         self._running = [max(0.0, each.ends_at - now) for each in stays.values()]
         self._own_queued = sorted(call.stay_seconds for each, call in queued if each is job)
@@ -39,10 +40,12 @@ class KnownWork:
         has_sandbox_units = any(not each.is_native and (each.running or each.queued) for each in assignments)
         has_overdue = any(each.ends_at <= time.monotonic() and not each.is_certain for each in stays.values())
         self._is_bounded = not (has_sandbox_units or has_overdue)
+        # Cores can idle while a job's calls wait for its own installation.
+        self._awaits_packages = not all(call.is_installed for each, call in queued if each is job)
 
     def last_start_seconds(self) -> float | None:
         """Return the most seconds until the job's last queued call starts; None if there is no bound."""
-        if not self._is_bounded:
+        if not self._is_bounded or self._awaits_packages:
             return None
         # A call does not wait for itself, and leaving out the shortest is right for each of them.
         queued = [*self._own_queued[1:], *self._other_queued]

@@ -136,7 +136,9 @@ class CallQueue:
         room = self._host.free
         now = self._loop.time()
         for each in self._absent_before(assignment):
-            if each.wanted and fits(each.wanted, room) and self._holds.offer(each, each.wanted, now):
+            # A job's client counts its installing calls against the room, and so would send no other.
+            wanted = None if each.installing else each.wanted
+            if wanted and fits(wanted, room) and self._holds.offer(each, wanted, now):
                 each.notify()
             room = without(room, self._holds.of(each, now))
 
@@ -207,6 +209,8 @@ class CallQueue:
                 call = unit.native
                 if call is None or call.cores > gap.room.cores or call.is_known:
                     continue
+                if not (call.is_installed or self._may_install(assignment)):
+                    continue
                 ends_at = now + call.stay_seconds if self._gaps.may_promise(call) else math.inf
                 if not fits(call.shape, room_in(gap, ends_at)):
                     continue
@@ -220,6 +224,40 @@ class CallQueue:
                 assignment.put_first(unit)
                 return [assignment]
         return []
+
+    # ------------------------------------------------------------ installations
+
+    def _may_install(self, assignment: Assignment) -> bool:
+        """Return whether a job may set another call aside. It has at most as many as could run at once."""
+        return len(assignment.installing) < self._host.whole.cores
+
+    def may_set_aside(self, assignment: Assignment) -> bool:
+        """Return whether a job's next call lacks its packages, and may begin to install them."""
+        call = assignment.next_call
+        return call is not None and not call.is_installed and self._may_install(assignment)
+
+    def set_aside(self, assignment: Assignment) -> None:
+        """Take a job's next call from the queue, and begin its installation."""
+        unit = assignment.set_aside()
+        assert unit.native is not None
+        unit.native.install(unit)
+
+    def take_back(self, assignment: Assignment) -> None:
+        """Return the calls whose packages are ready to the front of their queue, and end those that fail."""
+        for unit in assignment.installing[::-1]:
+            assert unit.native is not None
+            if unit.native.is_installed or assignment.units.get(unit.number) is not unit:
+                assignment.put_back(unit)
+                self._shares.backdate(unit)
+            elif problem := unit.native.installation_problem:
+                assignment.fail(unit, "machine", problem)
+            else:
+                continue
+            assignment.installing.remove(unit)
+            assignment.notify()
+            # The start of the call with the reservation is promised, also against its job's older calls.
+            if self._reserved is not None and self._reserved.is_queued:
+                self._reserved.assignment.put_first(self._reserved)
 
     # ------------------------------------------------------------ events
 
@@ -339,6 +377,8 @@ class CallQueue:
                 reason = WaitReason.ACCOUNT
             elif yields_to_owner:
                 reason = WaitReason.OWNER
+            elif assignment.installing and not unit.native.is_installed:
+                reason = WaitReason.PACKAGES
             elif unit is self._reserved:
                 reason = shortage(shape, free) or WaitReason.TURN
                 if (start := self.start_of(assignment, shape)).is_certain:

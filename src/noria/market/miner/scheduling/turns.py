@@ -113,6 +113,11 @@ class FairShare:
         account_seconds = max(self._least_seconds, account.spent_seconds)
         return 1, account_seconds + HORIZON_SECONDS * (account.metered_cores + cores)
 
+    def backdate(self, unit: OrderedUnit) -> None:
+        """Let a call that returns to the queue count as having waited since its order."""
+        job = self._job(unit.assignment)
+        job.arrived_at = min(job.arrived_at, unit.ordered_seconds)
+
     def job_rank(self, assignment: Assignment, cores: int) -> tuple[float, ...]:
         """Return such a key for the jobs of one account. Those that have had no turn come first."""
         job = self._job(assignment)

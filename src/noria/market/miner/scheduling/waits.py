@@ -29,6 +29,8 @@ class WaitReason(StrEnum):
     """It fits, but could delay an earlier call for which the room is reserved."""
     TURN = "turn"
     """It fits, but other work has the turn."""
+    PACKAGES = "packages"
+    """The machine installs its packages, or those of its job's earlier calls."""
     AGENTS = "agents"
     """The miner has agents, and none of them has room."""
 
