@@ -172,7 +172,7 @@ class Exchange:
         work = self._call.folder or WORK
         env = dict(self._call.env) | ({VARIABLE: f"{work}/{checkpoint}"} if checkpoint else {})
         if self._jail.conda is not None:
-            env = {**self._jail.conda.variables, **env}
+            env |= self._jail.conda.variables
         if not self._call.connect and "HF_ENDPOINT" not in env:
             # Hugging Face's library would retry for half a paid minute for each file.
             env.setdefault("HF_HUB_OFFLINE", "1")

@@ -28,7 +28,7 @@ from noria.jail.connections.repeats import with_repeat
 from noria.jail.connections.thread import OPEN_FILES_WANTED
 from noria.jail.driver.support import DriverJail
 from noria.jail.exchange import LimitReached
-from noria.jail.gpus.builds import check_builds
+from noria.jail.gpus.builds import check_builds, check_conda_builds
 from noria.jail.gpus.claims import claim_gpus
 from noria.jail.gpus.devices import Gpu
 from noria.jail.kills import MemoryKills
@@ -253,6 +253,7 @@ class Machine:
             call.project,
             places,
             call.conda,
+            call.conda_variables,
             runner,
             kept_python(self.view, call),
         )
@@ -416,9 +417,13 @@ class Machine:
             order.run.check()
 
         requester = order.requester or f"job {lane.owner}"
-        conda = self._conda.use(order.call, requester, order.run, stack) if order.call.conda else None
+        conda = None
+        if order.call.conda:
+            conda = self._conda.use(order.call, requester, order.run, stack, order.gpus)
         install = partial(self._installed, order.call, order.builds, order.run, order.gpus, stack)
         packages, lane.notes = self._packages_of(order.call, install, stack, order.driver)
+        if conda and order.gpus:
+            check_conda_builds(conda.prefix, packages, order.gpus, needs_cuda=conda.needs_cuda)
         keep_gpus = stack.enter_context(claim_gpus(order.gpus, on_wait))
         order.run.note = ""
         number = next(self._numbers)

@@ -75,7 +75,8 @@ class NativeCallOptions:
         """Return the `header` with the variables of the conda environment and of `env`, which wins."""
         merged = tuple(sorted((dict(self.conda_variables) | dict(env)).items()))
         check_env(merged)
-        return msgspec.structs.replace(self.header(), env=merged)
+        names = tuple(sorted(dict(self.conda_variables).keys() - dict(env).keys()))
+        return msgspec.structs.replace(self.header(), env=merged, conda_variables=names)
 
     def header(self) -> Call:
         """Return a header with the limits, checkpoint and destinations, or raise `ValueError`."""

@@ -14,6 +14,7 @@ from noria.cluster.messages import BadReport
 from noria.cluster.native import downloads, offers, runner
 from noria.cluster.native.messages import ARCHIVE_QUERY, QUERY
 from noria.cluster.native.offers import CONDA, features_of, need_of, place_of
+from noria.jail.conda import virtual
 from noria.jail.conda.locks import conda_need
 from noria.jail.miner.places import unfit_reason
 from tests.cluster.harness import result_of, until
@@ -54,6 +55,17 @@ async def test_agents_get_a_lock_from_their_miner_which_downloads_it_once(world,
         await agent.stop()
     assert len(channel.downloads) == len(lock)
     assert not world.cluster.fleet.snapshot().dropped
+
+
+@pytest.mark.long
+async def test_a_call_goes_on_to_the_agent_that_suits_its_lock(world, channel, monkeypatch):
+    releases = ["2.6.32", "6.1.0"]
+    monkeypatch.setattr(virtual, "_versions", lambda _: {"__linux": releases.pop(0)})
+    for _ in releases:
+        await world.add_agent(features=ABLE)
+    run = world.start(command=("hello",), conda=(channel.add("hello", depends=["__linux >=4"]),))
+    assert await returned(run) == (b"hello 1.0\n", {})
+    assert not releases
 
 
 @pytest.mark.long

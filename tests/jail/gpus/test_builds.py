@@ -3,7 +3,7 @@
 import pytest
 
 from noria._core import MachineFailure
-from noria.jail.gpus.builds import LIBRARY_BYTES_MAX, check_builds
+from noria.jail.gpus.builds import LIBRARY_BYTES_MAX, check_builds, check_conda_builds
 from noria.jail.gpus.discovery import find_gpus
 
 LIBRARY = "site/torch/lib/libtorch_python.so"
@@ -49,6 +49,29 @@ def test_each_gpu_counts_unless_another_library_may_use_it(hardware):
     assert "sm_61" in refusal(hardware)
     hardware.place("site/onnxruntime/capi/libonnxruntime_providers_cuda.so").touch()
     assert refusal(hardware) == "accepted"
+
+
+def test_a_conda_environment_is_read_only_within_its_prefix(hardware):
+    def is_refused(wheels=(), needs_cuda=False):
+        try:
+            check_conda_builds(hardware.root / "prefix", wheels, find_gpus("all"), needs_cuda=needs_cuda)
+        except MachineFailure:
+            return True
+        return False
+
+    hardware.nvidia(0)
+    install(hardware, None, "")
+    site = hardware.place("prefix/lib/python3.12/site-packages")
+    site.symlink_to(hardware.root / "site")
+    assert not is_refused()
+    site.unlink()
+    (site / "torch").mkdir(parents=True)
+    (site / "torch/version.py").symlink_to(hardware.root / "site/torch/version.py")
+    assert not is_refused()
+    (hardware.root / "site/torch/version.py").replace(site / "torch/version.py")
+    assert is_refused()
+    assert not is_refused(needs_cuda=True)
+    assert not is_refused([hardware.root / "site"])
 
 
 def test_only_the_start_of_a_huge_library_is_read(hardware):

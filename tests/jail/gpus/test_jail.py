@@ -12,9 +12,11 @@ from noria.jail import process, scopes
 from noria.jail.gpus import claims
 from noria.jail.gpus.builds import check_builds
 from noria.jail.gpus.discovery import find_gpus
+from noria.jail.packages import Packages
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.outputs import split_output
 from tests.jail.shown.projects import HeldLink, ProjectBench
+from tests.native.conda.channel import Channel
 from tests.native.jails import Bench
 from tests.node.networks import wait_for
 
@@ -160,6 +162,23 @@ def test_a_build_that_would_ignore_the_gpu_is_refused(hardware, new_bench):
         check_builds(site, cards)
     hardware.place("site/jax_plugins/xla_cuda12").mkdir()
     check_builds(site, cards)
+
+
+@pytest.mark.long
+def test_a_conda_environment_must_suit_the_gpus_of_each_call(hardware, new_bench, tmp_path):
+    pytest.importorskip("rattler")
+    hardware.nvidia(0)
+    hardware.nvidia(1, capability="7.0")
+    with Channel(tmp_path / "channels") as channel:
+        packages = Packages(tmp_path / "packages", 1 << 30, reserve_bytes=1)
+        bench = new_bench(installer=packages, reserve_bytes=1, conda_channels={channel.name: channel.url})
+        lock = (channel.add("a", depends=["__cuda >=13"], constrains=["__cuda_arch >=7.5"]),)
+        assert words(start(bench, [0], "a", conda=lock)) == words(start(bench, [], "a", conda=lock)) != set()
+        with pytest.raises(MachineFailure, match=r"__cuda_arch >=7\.5, but this machine has 7\.0"):
+            words(start(bench, [1], "a", conda=lock))
+        files = {"lib/python3.12/site-packages/torch/version.py": "cuda: Optional[str] = None\n"}
+        with pytest.raises(MachineFailure, match=r"PyTorch was built without CUDA.*pytorch-gpu"):
+            words(start(bench, [0], conda=(channel.add("pytorch", files=files),)))
 
 
 def test_the_jails_of_a_batch_job_get_no_scope(hardware, monkeypatch):

@@ -5,7 +5,8 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import CancelledError, ThreadPoolExecutor
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from functools import partial
+from http.server import BaseHTTPRequestHandler, HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -99,6 +100,29 @@ def test_an_index_that_fails_is_not_taken_for_one_without_the_wheel(publish, tmp
     assert isinstance(raised.value, WheelAbsent) == (status == 404)
     assert (f"answers with the status {status}: its owner" in str(raised.value)) == (status != 404)
     assert "secret" not in str(raised.value)
+
+
+@pytest.mark.long
+def test_a_busy_index_is_asked_again(publish, tmp_path, monkeypatch):
+    class Busy(SimpleHTTPRequestHandler):
+        def do_GET(self):
+            if status := refusals.pop(self.path, None):
+                self.send_error(status)
+            else:
+                super().do_GET()
+
+    publish("one", "1")
+    refusals = {"/": 429, "/one-1-py3-none-any.whl": 408}
+    with HTTPServer(("127.0.0.1", 0), partial(Busy, directory=tmp_path / "index")) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        monkeypatch.setenv("PIP_FIND_LINKS", f"http://127.0.0.1:{server.server_port}/")
+        monkeypatch.setenv("no_proxy", "*")
+        monkeypatch.setattr(index, "PAUSES_SECONDS", (0, 0))
+        try:
+            [wheel] = index.PackageIndex(describe(PYTHON)).download(["one==1"], tmp_path, Mock())
+        finally:
+            server.shutdown()
+    assert (wheel.name, refusals) == ("one-1-py3-none-any.whl", {})
 
 
 def test_the_secrets_of_an_index_reach_neither_keys_nor_errors(tmp_path, monkeypatch):

@@ -1,5 +1,6 @@
-"""The download of an archive outlasts a server's passing refusal."""
+"""The download of an archive outlasts a server's passing refusal, and follows its channel."""
 
+import json
 import threading
 from collections import deque
 from contextlib import nullcontext
@@ -9,7 +10,7 @@ import pytest
 
 from noria._core import MachineFailure
 from noria.jail.conda import archives
-from tests.native.conda.channel import Channel
+from tests.native.conda.channel import SUBDIR, Channel
 
 
 @pytest.mark.parametrize(
@@ -40,3 +41,20 @@ def test_a_passing_refusal_is_retried_after_a_bounded_pause(tmp_path, monkeypatc
             servers.fetch_archive(threading.Event(), line, file, Mock())
     assert [call.args[0] for call in abandoned.wait.call_args_list] == [0, *pauses]
     assert file.exists() == (failure is None)
+
+
+@pytest.mark.parametrize("base", ["{server}/store/", "../../store", "file://{folder}/store"])
+def test_a_channel_may_keep_its_archives_on_another_server(tmp_path, base):
+    logins = []
+    file = tmp_path / "archive"
+    with Channel(tmp_path) as channel, Channel(tmp_path, "store") as store:
+        store.on_request = lambda handler: logins.append(handler.headers["Authorization"])
+        line = channel.add("a")
+        stored = (channel.folder / SUBDIR / "a-1.0-0.tar.bz2").rename(store.folder / "a-1.0-0.tar.bz2")
+        info = {"base_url": base.format(server=store.url.removesuffix("/store"), folder=tmp_path)}
+        (channel.folder / SUBDIR / "repodata.json").write_text(json.dumps({"info": info}, indent=1))
+        servers = archives.ChannelServers({channel.name: channel.url.replace("://", "://me:hunter2@")})
+        with pytest.raises(MachineFailure, match="404") if base.startswith("file") else nullcontext():
+            servers.fetch_archive(threading.Event(), line, file, Mock())
+            assert file.read_bytes() == stored.read_bytes()
+    assert logins == [None] * base.startswith("{server}")

@@ -1,6 +1,7 @@
 """A machine installs locks from a channel on loopback, and runs calls with them."""
 
 import os
+import platform
 import re
 import subprocess
 import sys
@@ -23,6 +24,7 @@ from noria.jail.packages import Packages
 from noria.jail.protocol.calls import Call, CommandPackages
 from noria.jail.protocol.outputs import split_output
 from noria.native import local
+from noria.native.limits import NativeCallOptions
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.units.receipts import Status
 from tests.native.conda.channel import PLACEHOLDER, SUBDIR, Channel
@@ -123,6 +125,37 @@ def test_a_machine_takes_only_its_owners_channels_and_its_own_processor(tmp_path
         assert "nothing from the channel tiny" in failure(withdrawn, [line])
 
 
+def test_a_build_for_another_machine_is_refused_also_once_it_is_installed(channel, bench, monkeypatch):
+    level = channel.add("_x86_64-microarch-level", "1", files={}, depends=["__archspec 1.* zen99"])
+    usual = ["__unix", "__glibc >=2.17,<3.0.a0", '__osx[when="python<3"]']
+    lock = channel.add("a", depends=usual, constrains=["__linux >=3"]), *[level][: SUBDIR == "linux-64"]
+    assert bench.stdout("a", conda=lock) == "a 1.0\n"
+    model = failure(bench, [channel.add("b", depends=["__archspec 1.* zen99"])])
+    assert "b needs __archspec 1.* zen99, but this machine has the processor" in model
+    monkeypatch.setattr(platform, "release", lambda: "2.6.32-754.el6")
+    assert "a needs __linux >=3, but this machine has 2.6.32:" in failure(bench, lock, owner=1)
+
+
+def test_the_activation_begins_with_the_files_variables(tmp_path, channel, bench):
+    script = 'export CFLAGS="-I $CFLAGS" OWN=conda OMP_NUM_THREADS=1 ID=$(cat /proc/sys/kernel/random/uuid)'
+    defaults = {"etc/conda/env_vars.d/b.json": '{"CFLAGS": "default"}'}
+    scripted, plain = (channel.add("a", activate=script),), (channel.add("b", files=defaults),)
+
+    def seen(lock, flags, owner=0):
+        variables = ("CFLAGS", flags), ("OMP_NUM_THREADS", "4"), ("OWN", "file")
+        call = NativeCallOptions(conda=lock, conda_variables=variables).with_variables((("OWN", "call"),))
+        fields = {"conda": lock, "env": call.env, "conda_variables": call.conda_variables}
+        return bench.stdout("echo $CFLAGS $OWN $OMP_NUM_THREADS $ID", owner=owner, **fields).split()
+
+    first = seen(scripted, "-O3")
+    assert first[:-1] == ["-I", "-O3", "call", "1"]
+    assert seen(scripted, "-O3", owner=1) == first
+    assert seen(scripted, "-O0")[:2] == ["-I", "-O0"]
+    assert seen(plain, "-O3") == ["-O3", "call", "4"]
+    assert len(prefixes(tmp_path)) == 2
+    assert not list(tmp_path.glob("machine/jails/activation-*"))
+
+
 def test_a_bad_download_is_named_without_the_url_and_is_not_repeated(tmp_path, channel, monkeypatch):
     logins = []
     channel.on_request = lambda handler: logins.append(handler.headers["Authorization"])
@@ -138,7 +171,7 @@ def test_a_bad_download_is_named_without_the_url_and_is_not_repeated(tmp_path, c
     assert "a-1.0-0.tar.bz2 cannot be downloaded from bad: HTTP status 404" in absent
     assert "it has more than" in large
     assert not re.search("hunter2|127.0.0.1", f"{wrong} {absent} {large} {bench.machine.settings}")
-    assert logins == ["Basic bWU6aHVudGVyMg=="] * 3
+    assert logins == ["Basic bWU6aHVudGVyMg=="] * 4
     assert not list(tmp_path.glob("packages/*/*"))
 
 

@@ -112,6 +112,7 @@ class HostWorld(World):
         grant=None,
         start=("sh", "-c"),
         keeps_files=False,
+        env=(),
         **changes,
     ):
         """Order a shell script as a driver. Return the requester, and the refusal if there is one."""
@@ -127,6 +128,7 @@ class HostWorld(World):
         fields = {
             "command": (*terms.COMMAND, *start, script),
             "env": (
+                *env,
                 (terms.GRANT_VARIABLE, terms.encode_grant(grant)),
                 (terms.KEEP_VARIABLE, "1" * keeps_files),
                 (terms.KEY_VARIABLE, "5ec2e7" * 8),

@@ -28,12 +28,13 @@ def channel(tmp_path):
 
 
 async def test_a_script_keeps_its_python_and_its_environment_across_restarts(world, channel):
-    activate = "export GREETING=hello PYTHONHOME=/nowhere"
+    activate = "export GREETING=he$GREETING PYTHONHOME=/nowhere"
     lock = (channel.add("python3", activate=activate),)
     released = threading.Event()
     channel.on_request = lambda _: released.wait(60)
     world.channels[channel.name] = channel.url
-    assert not (await world.order(SCRIPT, start=("python3", "-c"), conda=lock))[1]
+    variables = {"env": (("GREETING", "llo"),), "conda_variables": ("GREETING",)}
+    assert not (await world.order(SCRIPT, start=("python3", "-c"), conda=lock, **variables))[1]
     waiting = await world.eventually(world.state, lambda state: "conda package 1 of 1" in state.reason)
     assert waiting.phase == "stored"
 

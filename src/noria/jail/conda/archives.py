@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import os
 import re
 import ssl
@@ -12,15 +13,15 @@ import threading
 import urllib.request
 from collections.abc import Callable, Mapping
 from concurrent.futures import wait
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
-from http.client import HTTPException
+from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import BinaryIO, Final
 from urllib.error import HTTPError
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote, urljoin, urlsplit
 
 from noria._core import MachineFailure
 from noria.jail.conda.locks import ANY_LINE, CondaArchive, channels_of
@@ -42,6 +43,9 @@ ATTEMPTS: Final = 3
 """One broken connection among hundreds must not fail an installation."""
 PAUSE_SECONDS_MAX: Final = 60
 """The longest ``Retry-After`` that is obeyed in full, because a call waits meanwhile."""
+LISTING_BYTES: Final = 1 << 16
+"""How much of a channel's listing is read. Its short section ``info`` precedes the packages."""
+_BASE_URL: Final = re.compile(rb'"info"\s*:\s*\{[^{}]*"base_url"\s*:\s*("[^"]*")')
 _PASSING_STATUSES: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 
 
@@ -143,9 +147,9 @@ def _download(url: str, file: Path, abandoned: threading.Event) -> str:
             return _copy(url, file, abandoned)
         except HTTPError as error:
             error.close()
-            problem = f"HTTP status {error.code}; check the lock, and the channel's URL on the machine"
             if error.code < 500 and error.code not in _PASSING_STATUSES:
-                break
+                return f"HTTP status {error.code}; check the lock, and the channel's URL on the machine"
+            problem = f"HTTP status {error.code}; its server is busy or broken, so try again later"
             pause = min(retry_after_seconds(error.headers["Retry-After"], pause), PAUSE_SECONDS_MAX)
         except (OSError, HTTPException, ValueError) as error:
             reason = getattr(error, "reason", error)
@@ -157,7 +161,7 @@ def _download(url: str, file: Path, abandoned: threading.Event) -> str:
 
 
 def _copy(url: str, file: Path, abandoned: threading.Event) -> str:
-    with _opener().open(_request(url), timeout=SILENCE_SECONDS) as response, file.open("wb") as output:
+    with _open_archive(url) as response, file.open("wb") as output:
         while not abandoned.is_set() and (piece := response.read1(PIECE_BYTES)):
             if output.tell() + len(piece) > ARCHIVE_BYTES_MAX:
                 return f"it has more than {ARCHIVE_BYTES_MAX >> 30} GiB"
@@ -165,6 +169,33 @@ def _copy(url: str, file: Path, abandoned: threading.Event) -> str:
         if response.length:
             raise ConnectionError(0, "the connection broke")
     return ""
+
+
+def _open_archive(url: str) -> HTTPResponse:
+    """Ask for an archive beside its channel's listing, and then at the listing's ``base_url`` (CEP 15).
+
+    Only the channel names that place, as it could with a redirect, so its owner's consent covers it.
+    """
+    try:
+        return _open(url)
+    except HTTPError as error:
+        # S3 answers 403 for a missing file.
+        if error.code not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+            raise
+        error.close()
+        folder, _, name = url.rpartition("/")
+        with suppress(ValueError), _open(f"{folder}/repodata.json") as listing:
+            found = _BASE_URL.search(listing.read(LISTING_BYTES))
+            base = urljoin(f"{folder}/", json.loads(found[1])) if found else ""
+            if base.startswith(("https://", "http://")):
+                return _open(f"{base.rstrip('/')}/{name}")
+        raise
+
+
+def _open(url: str) -> HTTPResponse:
+    opener = urllib.request.build_opener(urllib.request.HTTPSHandler(context=tls_context()))
+    response: HTTPResponse = opener.open(_request(url), timeout=SILENCE_SECONDS)
+    return response
 
 
 def _request(url: str) -> urllib.request.Request:
@@ -177,10 +208,6 @@ def _request(url: str) -> urllib.request.Request:
         encoded = base64.b64encode(unquote(f"{user}:{password}").encode()).decode()
         request.add_unredirected_header("Authorization", f"Basic {encoded}")
     return request
-
-
-def _opener() -> urllib.request.OpenerDirector:
-    return urllib.request.build_opener(urllib.request.HTTPSHandler(context=tls_context()))
 
 
 # Download the wheel of a lock's line from the index that the machine's owner has chosen.

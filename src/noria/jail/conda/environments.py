@@ -23,6 +23,8 @@ from noria.jail.conda.channels import INSTALL_EXTRA, has_rattler, own_subdir, pu
 from noria.jail.conda.locks import NOARCH, CondaArchive, channels_of, meets_need
 from noria.jail.conda.setup_jail import Activation, SetUpJail, cannot_install
 from noria.jail.conda.supplier import ArchiveSupplier
+from noria.jail.conda.virtual import check_needs
+from noria.jail.gpus.devices import Gpu
 from noria.jail.machine_settings import Installer, MachineSettings
 from noria.jail.mounts.view import JailConda
 from noria.jail.packages.cache import WheelCache
@@ -35,7 +37,7 @@ from noria.primitives.disk.file_lock import try_lock
 from noria.work.errors import NodeFault
 from noria.work.folders import CACHE_VARIABLE, cache_folder
 
-FORMAT: Final = "conda environment 1"
+FORMAT: Final = "conda environment 2"
 """Begins the key of an environment. A release that makes them differently changes it."""
 RETRY_SECONDS: Final = 60
 """Calls share a failure for this long, or for `RETRY_FACTOR` times as long as it has taken."""
@@ -106,19 +108,24 @@ class CondaEnvironments:
         self._installing: set[str] = set()
         """The requesters that have their turn."""
         self._progress: Callable[[Path], _LockProgress] = lru_cache(LOCKS_MAX)(lambda _: _LockProgress())
+        self._activations: Callable[..., list[Activation]] = lru_cache(LOCKS_MAX)(lambda *_: [])
+        """For an environment and a file's variables, their activation, once it is known."""
 
     def meets(self, need: str) -> bool:
         """Return whether this machine installs the locks of an untrusted `conda_need`."""
         channels = re.split("[:,@]", need) if self._takes_all else self._channels
         return meets_need(need, channels, own_subdir()) and has_rattler()
 
-    def use(self, call: Call, requester: str, run: Run, held: ExitStack) -> JailConda:
+    def use(
+        self, call: Call, requester: str, run: Run, held: ExitStack, gpus: Sequence[Gpu] = ()
+    ) -> JailConda:
         """Return a call's environment, which stays until `held` closes. `run` shows the progress.
 
         Raises
         ------
         MachineFailure
-            If the machine refuses the lock, or its installation fails or has just failed.
+            If the machine refuses the lock, its installation fails or has just failed, or its packages need
+            another machine or other `gpus`.
         CancelledError
             After the run is stopped.
         """
@@ -132,12 +139,24 @@ class CondaEnvironments:
                     self._install(lock, cache, folder, run)
             os.utime(folder)
             activation = msgspec.json.decode((folder / "activation.json").read_bytes(), type=Activation)
+            check_needs(activation.needs, gpus)
+            needs_cuda = any(one.name == "__cuda" and not one.is_constraint for one in activation.needs)
+            if given := {name: value for name, value in call.env if name in call.conda_variables}:
+                activation = self._activated(folder / "prefix", activation, given, run)
         except OSError as error:
             # The error's own text names a path on this machine, which is not for the requester.
             raise NodeFault(f"the machine cannot store {NAME}: {error.strerror}") from error
         run.note = ""
         variables = _variables_for(call, activation.variables)
-        return JailConda(folder / "prefix", activation.search, activation.programs, variables)
+        return JailConda(folder / "prefix", activation.search, activation.programs, variables, needs_cuda)
+
+    def _activated(self, prefix: Path, plain: Activation, given: dict[str, str], run: Run) -> Activation:
+        """Return the activation that begins with a file's variables, which no disk may get."""
+        if not os.path.lexists(prefix / "etc" / "conda" / "activate.d"):
+            return msgspec.structs.replace(plain, variables=plain.variables | given)
+        if not (known := self._activations(prefix, *given.items())):
+            known[:] = [self._jail.activate(prefix, given, checker(run.stopping))]
+        return known[0]
 
     def _check(self, archives: Sequence[CondaArchive]) -> None:
         # Wheels alone would get a set-up jail from an owner who has allowed no channel.
@@ -228,7 +247,12 @@ def _check_during(step: str, on_step: Callable[[str], None], check: Callable[[],
 
 def _variables_for(call: Call, variables: Mapping[str, str]) -> dict[str, str]:
     kept = [JAILS_OWN, FUNCTIONS_OWN] if call.python else [JAILS_OWN]
-    return {name: value for name, value in variables.items() if not any(one.fullmatch(name) for one in kept)}
+    own = dict(call.env).keys() - call.conda_variables
+    return {
+        name: value
+        for name, value in variables.items()
+        if name not in own and not any(one.fullmatch(name) for one in kept)
+    }
 
 
 # The cache in which local executors keep conda environments from one program to the next.

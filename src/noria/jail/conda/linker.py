@@ -1,7 +1,8 @@
 """The script that makes an environment from its archives. It runs only in the set-up jail.
 
 It needs the standard library and py-rattler. Each line of its log names its present step. Its output is
-JSON: the activation's `variables` and the `programs` in the prefix, or a `problem`.
+JSON: the activation's `variables`, the `programs` in the prefix and its `needs`, or a `problem`. With
+`GIVEN`, it only activates an existing environment.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +22,8 @@ PREFIX = Path("/packages/conda")
 ARCHIVES = Path("/packages/archives")
 TOOLS = Path("/packages/tools")
 """Has this script and the package ``rattler``."""
+GIVEN = "NORIA_GIVEN_VARIABLES"
+"""Holds the ``variables:`` of an environment file, in JSON."""
 STEP = "step: "
 LAST_WORDS_BYTES = 300
 SHELLS_OWN = ("_", "SHLVL", "PWD", "OLDPWD")
@@ -72,6 +76,27 @@ def link() -> list[Any]:
         raise SetUpProblem(f"its packages cannot be linked ({error})") from error
     shutil.rmtree(unpacked)
     return list(rattler.PackageRecord.sort_topologically([*records]))
+
+
+def needs_of(records: list[Any]) -> list[dict[str, object]]:
+    """Return each distinct dependency or constraint on a virtual package, with one package that has it."""
+    from rattler import MatchSpec
+    from rattler.exceptions import InvalidMatchSpecError
+
+    needs = {}
+    for record in records:
+        for is_constraint, texts in (False, record.depends), (True, record.constrains):
+            for text in [text for text in texts if text.startswith("__")]:
+                with suppress(InvalidMatchSpecError):
+                    spec = MatchSpec(text)
+                    build = spec.build or ""
+                    # This has a build for each model of processor, but all of them only stand for its level.
+                    if record.name.source == "_x86_64-microarch-level":
+                        build = f"x86_64_v{record.version}".removesuffix("_v1")
+                    if spec.condition is None:
+                        needs[spec.name.normalized, spec.version or "", build, is_constraint] = record
+    fields = "name", "version", "build", "is_constraint"
+    return [dict(zip(fields, need, strict=True), package=one.name.source) for need, one in needs.items()]
 
 
 def activated_variables() -> dict[str, str]:
@@ -146,24 +171,30 @@ def compile_python() -> None:
             subprocess.call(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def activate() -> dict[str, str]:
-    """Return the variables that the activation changes."""
+def activate(given: dict[str, str]) -> dict[str, str]:
+    """Return the variables that the activation changes. As in conda, its scripts begin with the `given`."""
     step("activating the conda environment")
     listing = Path(f"/tmp/variables-{os.urandom(8).hex()}")
-    run_activated(f"/usr/bin/env -0 > {listing}", {}, "its activation")
+    run_activated(f"/usr/bin/env -0 > {listing}", given, "its activation")
     if not listing.exists():
         raise SetUpProblem("a script in etc/conda/activate.d ends the shell")
     pairs = (os.fsdecode(pair).partition("=") for pair in listing.read_bytes().split(b"\0") if pair)
     after = {name: value for name, _, value in pairs if name not in SHELLS_OWN}
-    return {name: value for name, value in after.items() if os.environ.get(name) != value}
+    return {name: value for name, value in after.items() if name in given or os.environ.get(name) != value}
 
 
 def set_up() -> dict[str, object]:
     """Make the environment, and describe it."""
-    run_scripts(link())
+    records = link()
+    run_scripts(records)
     install_wheels()
     compile_python()
-    variables = activate()
+    return describe({}) | {"needs": needs_of(records)}
+
+
+def describe(given: dict[str, str]) -> dict[str, object]:
+    """Return what a call gets from the activated environment."""
+    variables = activate(given)
     # The machine's folders may change while the environment stays, so each jail adds them itself.
     folders = [Path(os.path.normpath(one)) for one in variables.pop("PATH", "").split(":")]
     search = [one for one in dict.fromkeys(folders) if one.is_relative_to(PREFIX) and one.is_dir()]
@@ -175,7 +206,7 @@ def set_up() -> dict[str, object]:
 if __name__ == "__main__":
     sys.path.append(str(TOOLS))
     try:
-        answer = set_up()
+        answer = describe(json.loads(os.environ.pop(GIVEN))) if GIVEN in os.environ else set_up()
     except (SetUpProblem, OSError, ValueError) as problem:
         answer = {"problem": str(problem).encode(errors="replace").decode()}
     print(json.dumps(answer), flush=True)

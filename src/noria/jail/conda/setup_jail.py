@@ -1,11 +1,13 @@
-"""The jail in which an environment is made. It has no network, and nothing of a requester's."""
+"""The jail in which an environment is made. It has no network, and no files of a requester's."""
 
 from __future__ import annotations
 
+import json
 import os
+import secrets
 import stat
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
@@ -16,6 +18,7 @@ from msgspec import Meta
 
 from noria._core import MachineFailure
 from noria.jail.conda import linker
+from noria.jail.conda.virtual import VirtualNeed
 from noria.jail.cores import claim_cores
 from noria.jail.exchange import Exchange, LimitReached
 from noria.jail.mounts.view import JailMount, View
@@ -31,9 +34,13 @@ from noria.work.errors import NodeFault
 from noria.work.units.receipts import Status
 
 MEMORY_BYTES: Final = 2 << 30
+ACTIVATION_BYTES: Final = 512 << 20
+ACTIVATION_SECONDS: Final = 120
+"""An activation takes about a second. Its limits are low because nobody pays for it."""
 ANSWER_BYTES_MAX: Final = 1 << 20
 VARIABLES_BYTES_MAX: Final = 64 << 10
 TOO_MANY_FILES: Final = f"it has over {INODES_MAX:,} files while it is linked, or over {DEPTH_MAX} levels"
+SCRIPT: Final = "-I", "-S", str(linker.TOOLS / "linker.py")
 _Folder = Annotated[str, Meta(pattern=rf"\A{linker.PREFIX}(/[^\x00:]{{1,200}})?\Z")]
 
 
@@ -46,6 +53,7 @@ class Activation(msgspec.Struct, frozen=True):
     variables: dict[VariableName, Argument] = {}
     search: Annotated[tuple[_Folder, ...], Meta(max_length=32)] = ()
     programs: frozenset[str] = frozenset()
+    needs: Annotated[tuple[VirtualNeed, ...], Meta(max_length=256)] = ()
     problem: str = ""
 
 
@@ -79,8 +87,7 @@ class SetUpJail:
         """
         prefix.mkdir()
         mounts = [JailMount(prefix, str(linker.PREFIX), is_writable=True), *_inputs(archives, scratch)]
-        command = str(self.view.own.program), "-I", "-S", str(linker.TOOLS / "linker.py")
-        call = Call(1, MEMORY_BYTES, SECONDS_MAX, b"", command=command)
+        call = Call(1, MEMORY_BYTES, SECONDS_MAX, b"", command=(str(self.view.own.program), *SCRIPT))
         jail = Jail(
             scratch / "jail", self.view, call, (), b"", niceness=self.niceness, mounts=mounts, lasting=prefix
         )
@@ -93,6 +100,21 @@ class SetUpJail:
         activation = _decoded(answer)
         _seal(prefix, check)
         return activation
+
+    def activate(self, prefix: Path, given: Mapping[str, str], check: Callable[[], None]) -> Activation:
+        """Activate a finished environment again, after setting variables. It stays unchanged."""
+        scratch = self.storage.folder / f"activation-{secrets.token_hex(8)}"
+        command = str(self.view.own.program), *SCRIPT
+        env = ((linker.GIVEN, json.dumps(given, ensure_ascii=False)),)
+        call = Call(1, ACTIVATION_BYTES, ACTIVATION_SECONDS, b"", command=command, env=env)
+        with ExitStack() as stack:
+            stack.callback(remove_folder, scratch)
+            mounts = [JailMount(prefix, str(linker.PREFIX)), *_inputs((), scratch)]
+            jail = Jail(scratch / "jail", self.view, call, (), b"", niceness=self.niceness, mounts=mounts)
+            stack.callback(self.storage.forget, jail)
+            stack.callback(jail.close)
+            watch = Watch(jail, self.storage, ACTIVATION_BYTES)
+            return _decoded(_run(jail, call, watch, check, lambda _: None))
 
 
 def _inputs(archives: Sequence[Path], scratch: Path) -> list[JailMount]:

@@ -290,6 +290,7 @@ class Driver:
             env=sent.env,
             connect=tuple(sorted({*sent.connect, site.network.entry})),
             conda=sent.conda,
+            conda_variables=sent.conda_variables,
         )
         jail = DriverJail(self.folder, sent.folder, python_for(view, sent), site.network, self._on_size)
         return site.machine.start(

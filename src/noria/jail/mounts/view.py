@@ -128,13 +128,14 @@ class JailConda:
     """A conda environment: its `prefix` on the machine, and what a jail gets with it.
 
     `search` are the first folders of ``PATH``, and `programs` the names in them. Only the call's processes
-    get the `variables`.
+    get the `variables`, which replace its own. With `needs_cuda`, a package depends on NVIDIA's driver.
     """
 
     prefix: Path
     search: Sequence[str]
     programs: frozenset[str]
     variables: Mapping[str, str]
+    needs_cuda: bool
 
     def has_program(self, name: str) -> bool:
         """Return whether a name or a path in the jail is that of one of its programs."""

@@ -6,13 +6,14 @@ import configparser
 import os
 import re
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from noria.jail.interpreter import Interpreter
-from noria.jail.packages.tools import NoWheel, WheelAbsent, name_in, run_tool
+from noria.jail.packages.tools import POLL_SECONDS, NoWheel, WheelAbsent, name_in, run_tool
 from noria.primitives.hashes import blake3
 from noria.work.distributions import normalised
 
@@ -27,6 +28,9 @@ SOURCE_VARIABLES: Final = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PIP_FIND_LIN
 _CREDENTIALS: Final = re.compile(r"(?<=://)[^/\s]*@|\?\S*")
 _UNFETCHED: Final = re.compile(r"Could not fetch URL \S+ (?!404 )")
 _STATUS: Final = re.compile(r"\b[45]\d\d(?= (?:Client Error|Server Error|error responses))")
+_BUSY: Final = re.compile(r"\b(408|429) Client Error")
+PAUSES_SECONDS: Final = (2, 8)
+"""Before further attempts at a busy index. pip itself repeats only a 429 that has ``Retry-After``."""
 
 
 class PackageIndex:
@@ -73,7 +77,9 @@ class PackageIndex:
         else:
             command += lines
         try:
-            run_tool(command, self._variables, listed, folder, check, remedy)
+            _outlast_busy(
+                lambda: run_tool(command, self._variables, listed, folder, check, remedy), log, check
+            )
         except WheelAbsent as error:
             if problem := _index_problem(log):
                 raise NoWheel(
@@ -92,6 +98,21 @@ def pip_settings(program: Path) -> dict[str, str]:
     files = _settings_files(program)
     settings = _section(files, "global") | _section(files, "download") | _section(files, "install")
     return settings | {name: value for name, value in os.environ.items() if value}
+
+
+def _outlast_busy(run_pip: Callable[[], None], log: Path, check: Callable[[], None]) -> None:
+    """Run pip, and again after each pause if its log shows that a server was busy."""
+    for seconds in PAUSES_SECONDS:
+        try:
+            return run_pip()
+        except NoWheel:
+            if not (log.exists() and _BUSY.search(log.read_text(errors="replace"))):
+                raise
+        log.unlink()
+        for _ in range(round(seconds / POLL_SECONDS)):
+            check()
+            time.sleep(POLL_SECONDS)
+    return run_pip()
 
 
 def _index_problem(log: Path) -> str:

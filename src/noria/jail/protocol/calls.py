@@ -134,6 +134,8 @@ class Call(Message, frozen=True, omit_defaults=True):
         The name of the submitted script that the call runs; empty for an ordinary call.
     conda
         The lock of the conda environment whose programs come first on the call's ``PATH``.
+    conda_variables
+        The names in `env` that come from the environment's file. Its activation may change their values.
     outputs
         The paths that the call must make. If there are any, only they return, and sent files have only their
         own execute bits.
@@ -164,6 +166,7 @@ class Call(Message, frozen=True, omit_defaults=True):
     conda: Lock = ()
     outputs: Annotated[tuple[OutputPath, ...], Meta(max_length=4096)] = ()
     project: Annotated[tuple[Annotated[str, Meta(max_length=1024)], ...], Meta(max_length=ROOTS_MAX)] = ()
+    conda_variables: Annotated[tuple[VariableName, ...], Meta(max_length=ENV_COUNT_MAX)] = ()
 
     def __repr__(self) -> str:
         """Show only the names of the variables, because their values may be secrets."""

@@ -76,8 +76,8 @@ class Project:
         The files' times and execute bits.
     program
         The program that the host itself must have; empty if Python or the packages bring it.
-    conda
-        The lock of the environment whose programs the script gets.
+    conda, conda_variables
+        The lock of the environment whose programs the script gets, and which `variables` come from its file.
     variables
         The environment variables that the script gets.
     lines, warnings
@@ -94,6 +94,7 @@ class Project:
     variables: dict[str, str] = field(repr=False)
     lines: list[str]
     warnings: list[str]
+    conda_variables: tuple[str, ...] = ()
 
 
 def places_of(base: Path) -> WrittenPlaces:
@@ -131,6 +132,7 @@ def read_project(
     places_of(base)
     variables = parse_variables(env)
     environment = LockedEnvironment() if conda is None else _lock(conda)
+    conda_variables = tuple(sorted(dict(environment.variables).keys() - variables.keys()))
     variables = dict(environment.variables) | variables
     try:
         tree = _list(base, files)
@@ -167,6 +169,7 @@ def read_project(
         program=program if needs.is_foreign and "/" not in program else "",
         packages=chosen.pins,
         conda=environment.lock,
+        conda_variables=conda_variables,
         variables=variables,
         lines=[*_describe(base, tree), *(line for line in chosen.lines if not _warns(line))],
         warnings=warnings,
