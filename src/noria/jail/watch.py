@@ -77,6 +77,12 @@ class Storage:
         """Return the bytes that each jail has written."""
         return [size for jail, size in self.used.copy().items() if counts_idle or jail not in self.idle]
 
+    @property
+    def size_bytes(self) -> int:
+        """What all jails take, with the files that they share."""
+        own = sum(self.usage(counts_idle=True)) + sum(self.small_files.copy().values())
+        return own + self.inputs.trim(self.bytes_max) + self.projects.size_bytes
+
     def room(self, *, counts_idle: bool = False) -> int:
         """Return the bytes that remain, having dropped unused files if necessary."""
         used = sum(self.usage(counts_idle=counts_idle))

@@ -99,7 +99,7 @@ def test_only_a_groups_host_invites_further_hosts(tmp_path: Path) -> None:
 
 async def test_no_miner_of_a_public_network_runs_native_code_for_members() -> None:
     node = SimpleNamespace(spec=SimpleNamespace(is_public=True), config=replace(MINER, native=True))
-    assert await start_native(node, None, 1) is None
+    assert await start_native(node, None, 1) == (None, None)
     assert "a public network has no members" in node.native_problem
 
 

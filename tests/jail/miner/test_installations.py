@@ -126,6 +126,19 @@ async def test_cancelling_the_last_call_ends_its_installation(world, index):
     assert (assignment.abandoned, world.runs) == (0, [])
 
 
+async def test_the_packages_of_a_call_that_waits_for_cores_stay_until_its_job_ends(world, index):
+    other = await world.hire(2)
+    await other.order(call(other, 0, cores=2), voucher=RICH)
+    index.released.set()
+    boss = await ordered(world, index)
+    await until_polled(boss, lambda polled: polled.queued)
+    assert index.packages.cache.trim(0) > 0
+    world.miner.chain.close(1)
+    await world.until(lambda: not any(each.queued for each in world.miner.service.status().assignments))
+    await world.next_head()
+    await world.until(lambda: index.packages.cache.trim(0) == 0)
+
+
 async def test_a_failed_installation_ends_its_call_without_a_turn(world, index):
     index.released.set()
     boss = await ordered(world, index, package="absent==1")

@@ -14,6 +14,7 @@ from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.jail.protocol.outputs import split_output
 from noria.market.messages import Read
 from noria.node.services import native
+from noria.node.storage.native_storage import prune, read_usage
 from noria.node.view import NodeView
 from noria.primitives.types import NOR
 from tests.market.miner.world import declined
@@ -56,6 +57,10 @@ async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_
         assert (await view.earnings(1))["totals"]["paidWei"] == str(result.fuel * PRICE)
         assert node.chain.tree.view(node.chain.head.root).state.credits(miner.key.address)
         assert (view.market()["native"]["running"], view.market()["jobs"][0]["native"]) == (1, True)
+
+        await asyncio.to_thread(prune, node.folder)
+        usage = read_usage(node.folder)
+        assert 0 < usage.working_bytes < usage.limit_bytes
 
         await vouch(founder, USER.address, False)
         while not boss.failures or view.market()["native"]["reservedCores"]:

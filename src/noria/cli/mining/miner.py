@@ -11,7 +11,7 @@ import typer
 
 from noria.bindings.market.calls import update_call, wake_call
 from noria.bindings.market.views import read_floor_price, read_miner_terms
-from noria.cli.mining import batch, end_job, seat, signing, status, ticket
+from noria.cli.mining import batch, end_job, prune, seat, signing, status, ticket
 from noria.cli.mining.account import UNSETTLED, MinerChoice, MinerSigner
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
@@ -58,6 +58,7 @@ app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_i
 app.add_typer(seat.app, name="oracle")
 app.add_typer(status.app)
 app.add_typer(end_job.app)
+app.add_typer(prune.app)
 app.add_typer(ticket.app)
 app.add_typer(batch.app)
 app.add_typer(signing.app)

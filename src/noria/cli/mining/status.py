@@ -16,10 +16,12 @@ from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import json_text
 from noria.cli.shared.render import prose_fields
 from noria.market.standing import MinerStanding, StandingState
+from noria.node.storage.native_storage import usage_json
 from noria.operate.miner.agents import fleet_status
 from noria.operate.miner.events import enclave_line
 from noria.operate.miner.registry.client import read_status
 from noria.operate.miner.registry.registration import NotRegistered
+from noria.operate.network.disk import native_disk_text
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.errors import OperationError
@@ -59,6 +61,8 @@ def status(
     elif address is None and choice.node is None and (standing.bond or standing.has_enclave):
         stopped = f"the miner's node does not answer: {choice.miner().start_command} starts it"
         found["problems"].append(stopped)
+    if address is None and choice.node is None and (disk := usage_json(choice.miner().node)):
+        found["nativeDisk"] = disk
     if json_output or not sys.stdout.isatty():
         print(json_text(found, indent=2), flush=True)
         # Programs tell by the exit code whether a miner is registered.
@@ -98,6 +102,8 @@ def _rows(
         )
         yield "Node", f"{', '.join(counts)} since its start"
         yield from _role_rows(node)
+    if disk := found.get("nativeDisk"):
+        yield "Disk", f"native calls use {native_disk_text([disk])}; see `noria miner prune`"
     if fleet := found.get("fleet"):
         yield "Agents", f"{len(fleet['agents'])} connected; --json details them and the batch jobs"
     for problem in found["problems"]:

@@ -165,11 +165,14 @@ class Drivers:
         left = self._machine.settings.storage_bytes // SHARE - taken
         return max(0, left) // max(1, self._free_places)
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of all drivers' files. Any thread may read it."""
+        return sum(each.stored.size for each in self._drivers.copy().values())
+
     def _lasting_bytes(self) -> int:
-        """Return the size of all drivers' files. The jails' threads call this."""
-        drivers = self._drivers.copy().values()
         # A script can exceed its share before it is stopped. That must not keep all calls away for weeks.
-        return min(sum(each.stored.size for each in drivers), self._machine.settings.storage_bytes // SHARE)
+        return min(self.size_bytes, self._machine.settings.storage_bytes // SHARE)
 
     def offer(self) -> Scripts | None:
         """Return what the host offers; None without its owner's consent."""

@@ -126,6 +126,11 @@ class Host:
         return calls + self._settings.memory_bytes - self._runs.memory_bytes
 
     @property
+    def script_bytes(self) -> int:
+        """The size of the submitted scripts' files."""
+        return self._drivers.size_bytes if self._drivers else 0
+
+    @property
     def whole(self) -> Shape:
         """What calls may have of the miner's own machine."""
         return Shape(self._settings.cores, self._runs.memory_bytes, tuple(sizes_of(self._settings.gpus)))

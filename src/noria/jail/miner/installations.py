@@ -35,7 +35,7 @@ def software_of(job: int, call: Call) -> bytes | None:
 
 
 @dataclass(slots=True, eq=False)
-class Installation:
+class JobInstallation:
     """The packages of some calls of one job. `run` has the present step, and stopping it releases them."""
 
     assignment: Assignment
@@ -54,7 +54,7 @@ class Installations:
     def __init__(self, machine: Machine, on_change: Callable[[], None]) -> None:
         self._machine = machine
         self._on_change = on_change
-        self._known: dict[Hashable, Installation] = {}
+        self._known: dict[Hashable, JobInstallation] = {}
         self._threads: list[threading.Thread] = []
         self._tasks = BackgroundTasks("installations")
 
@@ -71,11 +71,11 @@ class Installations:
         assignment: Assignment,
         call: Call,
         load: Callable[[], Awaitable[list[bytes]]],
-    ) -> Installation:
+    ) -> JobInstallation:
         """Return the installation for a call, which begins now unless it exists. `load` gives the payload."""
         if (found := self._known.get(software)) is None or found.problem:
             self.sweep(frozenset())  # The new packages may need the room of those that no call waits for.
-            found = self._known[software] = Installation(assignment)
+            found = self._known[software] = JobInstallation(assignment)
             self._tasks.spawn(self._start(found, call, load))
         return found
 
@@ -104,7 +104,7 @@ class Installations:
             await asyncio.to_thread(thread.join, CLOSE_SECONDS)
 
     async def _start(
-        self, installation: Installation, call: Call, load: Callable[[], Awaitable[list[bytes]]]
+        self, installation: JobInstallation, call: Call, load: Callable[[], Awaitable[list[bytes]]]
     ) -> None:
         builds = ""
         # The call itself reports an input that cannot be read.
@@ -116,7 +116,7 @@ class Installations:
         thread.start()
 
     def _hold(
-        self, installation: Installation, call: Call, builds: str, loop: asyncio.AbstractEventLoop
+        self, installation: JobInstallation, call: Call, builds: str, loop: asyncio.AbstractEventLoop
     ) -> None:
         """Install the packages, and keep them in the cache until the installation is stopped."""
         requester = f"0x{installation.assignment.job.requester.hex()}"
@@ -135,7 +135,7 @@ class Installations:
             if not problem:
                 installation.run.stopping.wait()
 
-    def _end(self, installation: Installation, problem: str) -> None:
+    def _end(self, installation: JobInstallation, problem: str) -> None:
         installation.is_ready = not problem
         installation.problem = problem
         installation.run.note = ""

@@ -23,7 +23,7 @@ from noria._core import MachineFailure
 from noria.jail.connections.repeats import with_repeat
 from noria.jail.gpus.devices import choose_gpus, sizes_of
 from noria.jail.machine import Machine, MachineSettings, Run
-from noria.jail.miner.installations import Installation, Installations
+from noria.jail.miner.installations import Installations, JobInstallation
 from noria.jail.miner.kept import ROW_BYTES_MAX, KeptResult, KeptResults, Key
 from noria.jail.miner.link import OrdersLink
 from noria.jail.miner.places import MachineCluster, QueuedRun
@@ -103,7 +103,7 @@ class CallOrder:
     future: Future[FinishedUnit] = field(default_factory=Future)
     kept: KeptResult | None = None
     software: Hashable | None = None
-    installation: Installation | None = None
+    installation: JobInstallation | None = None
 
     @property
     def key(self) -> Key:

@@ -10,7 +10,6 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +27,7 @@ PACKAGES_MAX: Final = 2048
 INSTALLATIONS_MAX: Final = 16
 """Each is a process outside any jail. A caller has one at a time, so that many callers wait for no other."""
 FREE_BYTES_MIN: Final = 2 << 30
+BLOCK_BYTES: Final = 4096
 ABSENT_SECONDS: Final = 60
 """How long calls share the answer that a wheel does not exist. It is short, because an index can be wrong."""
 
@@ -57,13 +57,20 @@ class WheelCache:
         """Wheels whose joint download was lost. They now come singly, so that each attempt keeps some."""
         for leftover in (self._trees, self._staging):
             _remove(leftover)
-        for each in (folder, self._wheels, self._trees):
+        for each in (folder, self._wheels, self._trees, self._staging):
             each.mkdir(parents=True, exist_ok=True)
+        self._sizes: dict[Path, int] = {}
+        self._tree_sizes: dict[Path, int] = {}
+        self._counting = threading.Lock()
+        self._uncounted = list(self._wheels.iterdir())
 
-    @cached_property
-    def _sizes(self) -> dict[Path, int]:
-        """Counted under the lock when room is first needed, because that takes long for large folders."""
-        return {wheel: _size(wheel) for wheel in self._wheels.iterdir()}
+    def _count(self) -> None:
+        """Measure the wheels of earlier processes. That takes long, so calls that have theirs do not wait."""
+        with self._counting:
+            found = {wheel: folder_bytes(wheel) for wheel in self._uncounted}
+            self._uncounted = []
+            with self._lock:
+                self._sizes |= found
 
     def wheel(self, words: Sequence[str], held: ExitStack) -> Path:
         """Hold the folder of the wheel that these words identify. It may not exist yet."""
@@ -71,10 +78,10 @@ class WheelCache:
 
     def tree(self, wheels: Sequence[Path], sites: Sequence[str], python: Path, held: ExitStack) -> Path:
         """Hold a folder that joins these wheels."""
-        tree = self._hold(self._trees / _key(*map(str, wheels), *sites), held)
+        tree = self._hold(self._trees / _key(python.name, *map(str, wheels), *sites), held)
         with self._lock:
             if not tree.exists():
-                _link(wheels, sites, python, tree)
+                self._tree_sizes[tree] = _link(wheels, sites, python, tree)
         return tree
 
     @contextmanager
@@ -116,15 +123,15 @@ class WheelCache:
 
         def check_space() -> None:
             check()
-            self.make_room(staging, _size(staging), line)
+            self.make_room(staging, folder_bytes(staging), line)
 
         return check_space
 
     def add(self, made: Path, wheel: Path, line: str, check: Callable[[], None]) -> None:
         """Turn a subfolder of a scratch folder into `wheel`, at once or not at all."""
         staging = made.parent
-        self.make_room(staging, _size(staging), line)
-        size = _size(made)
+        self.make_room(staging, folder_bytes(staging), line)
+        size = folder_bytes(made)
         _sync(made, check)
         with self._installation_ended:
             self._sizes[made.rename(wheel)] = size
@@ -150,6 +157,7 @@ class WheelCache:
 
     def make_room(self, staging: Path, size: int, line: str) -> None:
         """Remove the wheels that have been unused for longest, until `size` bytes in `staging` fit."""
+        self._count()
         with self._lock:
             self._staged[staging] = size
             while sum(self._sizes.values()) + sum(
@@ -166,12 +174,32 @@ class WheelCache:
                     # Packages that exceed the cache would do so on the other machines too.
                     failure = NodeFault if fits_alone else MachineFailure
                     raise failure(f"no space for {line}: {self._shortage(size)}")
-                oldest = min(idle, key=lambda wheel: wheel.stat().st_mtime)
-                del self._sizes[oldest]
-                # Links would keep the files, and a half-removed folder must not count as installed.
-                for folder in (oldest, *(set(self._trees.iterdir()) - self._users.keys())):
+                for folder in self._evict_oldest(idle):
                     # NFS keeps a wheel that an agent is still fetching, and with it its folder.
-                    shutil.rmtree(folder.rename(staging / f"old-{os.urandom(8).hex()}"), ignore_errors=True)
+                    _remove(folder)
+
+    def trim(self, bytes_max: int | None = None) -> int:
+        """Remove unused wheels until `bytes_max` remain, by default the quota. Return the bytes in use."""
+        self._count()
+        while True:
+            with self._lock:
+                size = sum(self._sizes.values()) + sum(self._staged.values())
+                idle = self._sizes.keys() - self._users.keys()
+                if size <= (self._bytes_max if bytes_max is None else bytes_max) or not idle:
+                    return size + sum(self._tree_sizes.values())
+                evicted = self._evict_oldest(idle)
+            for folder in evicted:
+                _remove(folder)
+
+    def _evict_oldest(self, idle: Iterable[Path]) -> list[Path]:
+        """Rename a wheel, and return what to delete. A half-removed folder must not count as installed."""
+        oldest = min(idle, key=lambda wheel: wheel.stat().st_mtime)
+        evicted = []
+        # The links of unused trees would keep its files.
+        for folder in (*(self._tree_sizes.keys() - self._users.keys()), oldest):
+            evicted.append(folder.rename(self._staging / f"old-{os.urandom(8).hex()}"))
+            del (self._sizes if folder == oldest else self._tree_sizes)[folder]
+        return evicted
 
     def _shortage(self, size: int) -> str:
         """Say whether the quota or the disk keeps `size` bytes out, and what to do."""
@@ -227,8 +255,12 @@ def _sync(root: Path, check: Callable[[], None]) -> None:
     sync_folder(root)
 
 
-def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path) -> None:
-    """Join the wheels' files in a new folder that the jail's user can read. `sites` follow it on the path."""
+def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path) -> int:
+    """Join the wheels' files in a new folder that the jail's user can read. `sites` follow it on the path.
+
+    Return the bytes of its folders. Its files are links, which take none.
+    """
+    size = 0
     new = tree.with_name("new")
     shutil.rmtree(new, ignore_errors=True)
     new.mkdir()
@@ -241,17 +273,19 @@ def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path
         for folder, _, files in os.walk(wheel):
             (place := new / os.path.relpath(folder, wheel)).mkdir(exist_ok=True)
             place.chmod(0o755)
+            size += BLOCK_BYTES
             for name in files:
                 with suppress(FileExistsError):
                     os.link(f"{folder}/{name}", f"{place}/{name}", follow_symlinks=False)
     new.rename(tree)
+    return size
 
 
-def _size(root: Path) -> int:
+def folder_bytes(root: Path) -> int:
     """Return the disk space of a folder that may be changing."""
     sizes = {}
     with suppress(OSError):
         for _, _, found in entries_below(root):
             # A file that moves must count once.
-            sizes[found.st_ino] = max(4096, found.st_size)
+            sizes[found.st_ino] = max(BLOCK_BYTES, found.st_size)
     return sum(sizes.values())

@@ -166,7 +166,8 @@ class _CallInstaller:
             raise MachineFailure(f"this machine installs at most {PACKAGES_MAX:,} packages for a call")
         line = f"{name}{requirement.specifier}"
         identity = self.source.identity if isinstance(self.source, PackageIndex) else []
-        wheel = self.cache.wheel([str(self.python.program.resolve()), line, *identity], self.held)
+        # Interpreters of one version share their wheels, as a function's and a command's often do.
+        wheel = self.cache.wheel([self.python.abi, line, *identity], self.held)
         self.folders[name] = wheel
         self.lines[wheel] = line
 

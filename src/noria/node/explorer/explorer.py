@@ -25,6 +25,7 @@ from noria.node.explorer import events
 from noria.node.explorer.jobs import OpenJobs
 from noria.node.explorer.miners import MinerListing
 from noria.node.explorer.reader import ChainReader
+from noria.node.storage.native_storage import read_usage
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.system import is_linux
@@ -159,6 +160,7 @@ class Machine:
         disk = shutil.disk_usage(self._folder.engine)
         size = self._store_bytes()
         growth = self._growth(size)
+        native = read_usage(self._folder)
         return {
             "cores": total_cores(),
             "load": _load(),
@@ -167,6 +169,8 @@ class Machine:
             "diskBytes": disk.total,
             "diskFreeBytes": disk.free,
             "storeBytes": size,
+            "nativeBytes": native and native.total_bytes,
+            "nativeLimitBytes": native and native.limit_bytes,
             "growthBytesPerDay": growth,
             "diskDays": disk.free // growth if growth else None,
             "celsius": _celsius(),

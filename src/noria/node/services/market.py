@@ -119,7 +119,7 @@ async def start_market(
         return None
     offers = _runtime_offers(node)
     stack.push_async_callback(offers.close)
-    journal = await open_journal(folder.jobs / "journal.sqlite", rules.genesis_root, key.address)
+    journal = await open_journal(folder.job_journal, rules.genesis_root, key.address)
     stack.push_async_callback(journal.close)
     uploads = await asyncio.to_thread(
         UploadStore,
@@ -161,11 +161,11 @@ async def start_market(
     if not node.spec.is_public:
         grants = Grants(access, journal, partial(gets_logs, node), own=key.address)
         await grants.open()
-    native = None
+    native = keeper = None
     if config.native:
         from noria.node.services.native import start_native
 
-        native = await start_native(node, journal, workers, grants)
+        native, keeper = await start_native(node, journal, workers, grants)
     context = MinerContext(
         access=access,
         chain=MinerContracts(access, sender),
@@ -208,6 +208,9 @@ async def start_market(
     await service.start()
     stack.push_async_callback(service.stop)
     stack.push_async_callback(service.commit_before_stop)
+    if keeper is not None:
+        # No sooner, because the service's start pins the files of the stored orders.
+        node.spawn_signer("native-storage", keeper.run())
     refunds = RefundDuty(access, sender, market_rules)
     node.spawn_signer("market-duties", follow_blocks(chain, journal, key.address), refunds.run())
     if config.keep_awake:

@@ -35,6 +35,7 @@ from noria.market.miner.storage.uploads import UploadStore
 from noria.network.member_names import MEMBERS_ENTRY
 from noria.node.services.conda_settings import NO_RATTLER, conda_channels
 from noria.node.services.connection_settings import connection_policy
+from noria.node.storage.native_storage import NativeUsage, StorageKeeper, claim_storage, read_usage
 from noria.primitives.addresses import parse_address
 from noria.primitives.machine.priority import job_niceness
 from noria.work.blobs.errors import BlobStoreError
@@ -48,36 +49,39 @@ _log = structlog.get_logger(__name__)
 
 async def start_native(
     node: FullNode, journal: MinerJournal, cores: int, grants: Grants | None = None
-) -> Host | None:
-    """Return the host for native calls, or None without a working jail or a port for agents.
+) -> tuple[Host, StorageKeeper] | tuple[None, None]:
+    """Return the host for native calls and the keeper of its disk; none without a jail or a port for agents.
 
     Closing the node's ``signers`` stops it. A failure sets ``node.native_problem``. If the miner has a jail
     of its own, services get it as ``node.own_machine``.
     """
     try:
         async with AsyncExitStack() as stack:
-            host = await _start(node, journal, cores, grants, stack)
+            host, keeper = await _start(node, journal, cores, grants, stack)
             node.signers.push_async_exit(stack.pop_all())
     except (JailUnavailable, ValueError, OSError, BlobStoreError) as error:
         node.native_problem = f"this miner offers no native work: {error}"
         _log.error("native_unavailable", reason=str(error))
-        return None
+        return None, None
     _log.info("native_offered", **host.status())
-    return host
+    return host, keeper
 
 
 async def _start(
     node: FullNode, journal: MinerJournal, cores: int, grants: Grants | None, stack: AsyncExitStack
-) -> Host:
+) -> tuple[Host, StorageKeeper]:
     config = node.config
     if node.spec.is_public and not config.native_for:
         # Any one founder could otherwise admit anybody to this machine.
         raise ValueError(
             "a public network has no members: name the accounts that you trust with --native-for"
         )
-    folder = node.folder.jobs / "native"
+    folder = node.folder.native
+    await asyncio.to_thread(claim_storage, node.folder, stack)
     if config.native_storage_mb is None:
-        storage_bytes = (await asyncio.to_thread(shutil.disk_usage, node.folder.jobs)).free // 2
+        # What the calls have counts as free, or each start would lower the quota and evict their packages.
+        used_bytes = (read_usage(node.folder) or NativeUsage()).total_bytes
+        storage_bytes = ((await asyncio.to_thread(shutil.disk_usage, folder)).free + used_bytes) // 2
     else:
         storage_bytes = config.native_storage_mb << 20
     # PyTorch alone takes 6 GB. Uploads, the calls' working folders and kept results share the other half.
@@ -143,7 +147,19 @@ async def _start(
             tried, local.view, packages, host.serves_directly, reserve, await_answer
         )
         await start_scripts(node, host, local, folder, stack)
-    return host
+
+    def measure() -> NativeUsage:
+        assignments = () if node.market is None else node.market.status().assignments
+        calls = (unit.native for each in assignments for unit in each.queue if unit.native)
+        return NativeUsage(
+            limit_bytes=storage_bytes,
+            result_bytes=kept.size,
+            script_bytes=host.script_bytes,
+            working_bytes=0 if local is None else local.storage.size_bytes,
+            has_waiting=not all(call.is_installed for call in calls),
+        )
+
+    return host, StorageKeeper(node.folder, packages.cache, uploads.trim_cache, measure)
 
 
 def _own_addresses(node: FullNode) -> tuple[str, ...]:

@@ -84,6 +84,16 @@ class NodeFolder:
         return self.path / "jobs"
 
     @property
+    def job_journal(self) -> Path:
+        """The miner's assignments, receipts and stored orders."""
+        return self.jobs / "journal.sqlite"
+
+    @property
+    def native(self) -> Path:
+        """The packages, files and results of native calls."""
+        return self.jobs / "native"
+
+    @property
     def oracle(self) -> Path:
         """The reporter's signed observations and their records."""
         return self.path / "oracle"

@@ -36,6 +36,8 @@ DEFAULT_BLOB_BYTES_MAX: Final = 64 << 20
 BLOCK_BYTES: Final = 4096
 """Sizes are rounded up to at least one whole block, so the quota also bounds the number of blobs."""
 LOCK_SECONDS: Final = 60.0
+TRIM_BYTES: Final = 16 << 20
+"""One transaction evicts about this much, so that writers never wait for a million small blobs."""
 RESERVE_SHARE_MAX: Final = 0.05
 """A reserve takes at most this share of a disk, so that a small disk stays usable."""
 
@@ -358,6 +360,19 @@ class BlobStore:
                 self._evict(change, victims)
         if freed < needed:
             raise DiskFull(f"the disk of {self.folder} must keep {reserve >> 20} MiB free: make room on it")
+
+    def trim(self, bytes_max: int | None = None) -> int:
+        """Evict unpinned blobs until `bytes_max` remain, by default the quota. Return the stored bytes."""
+        while True:
+            with named_errors(self.folder), self._index.change(sync=False) as change:
+                stored = change.total()[0]
+                excess = stored - (self.quota_bytes if bytes_max is None else bytes_max)
+                victims = (
+                    change.least_used(min(excess, TRIM_BYTES), self._files.last_use)[0] if excess > 0 else []
+                )
+                if not victims:
+                    return stored
+                self._evict(change, victims)
 
     def usage(self) -> BlobUsage:
         """Return how full the store is."""

@@ -9,7 +9,7 @@ from noria.cli.network.activity import group_lines, machine_names
 from noria.cli.shared.columns import fitted_text
 from noria.cli.shared.output import json_text, warn
 from noria.operate.miner.events import enclave_line
-from noria.operate.network.disk import disk_line
+from noria.operate.network.disk import disk_line, native_disk_line
 from noria.operate.network.upgrade.advice import coming_forks
 from noria.primitives.formatting import count_of
 
@@ -65,5 +65,7 @@ def _status_lines(found: dict[str, Any]) -> Iterator[str]:
         yield f"{found['name']}: this machine's node runs, but its state is unknown."
     else:
         yield f"{found['name']}: no node answers on this machine."
+    if native_disk := found.get("native_disk"):
+        yield native_disk_line([native_disk])
     yield from found.get("invitations", ())
     yield from coming_forks(found.get("forks", {}), found.get("head_seconds"))

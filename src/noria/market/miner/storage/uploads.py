@@ -532,6 +532,10 @@ class UploadStore:
         finally:
             self._partials.release(assignment_id)
 
+    def trim_cache(self, bytes_max: int | None) -> int:
+        """Do as `BlobStore.trim`. Thread-safe; writes to disk."""
+        return self._store.trim(bytes_max)
+
     def clean(self, assignment_ids: Iterable[int]) -> None:
         """Delete the incomplete uploads of all other assignments, and old leftovers. Writes to disk."""
         self._partials.keep_only(assignment_ids)

@@ -21,6 +21,7 @@ from noria.bindings.miner_list import read_miner_addresses
 from noria.execution.spec.chain_spec import SpecError
 from noria.node.group.ports import ONE_REACHABLE
 from noria.node.services.conda_settings import conda_channels
+from noria.node.storage.native_storage import usage_json
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.miner.local_miner import LocalMiner
@@ -46,6 +47,7 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
     state = load_state(folder)
     found: dict[str, Any] = {"name": member.name, "running": pid is not None, "pid": pid, "problems": []}
     found["native"] = member.runs_native
+    found["native_disk"] = usage_json(NodeFolder(folder / NODE))
     found["conda_channels"] = list(conda_channels(member.settings.get("native_conda")))
     if not member.is_public:
         found["invitations"] = asyncio.run(held_lines(member.sponsor(), is_member=True)) + issued_lines(
@@ -95,6 +97,7 @@ def miner_status(folder: Path) -> dict[str, Any]:
     name = str(folder) if miner.chain is None else miner.chain.name
     url = asyncio.run(miner.own_url())
     found: dict[str, Any] = {"name": name, "running": url is not None, "pid": None}
+    found["native_disk"] = usage_json(miner.node)
     if url is None:
         return found | {"problems": [f"if the miner has stopped, start it with {miner.start_command}"]}
     return found | _ask(url) | {"disk": disk_use(url), "members": None}

@@ -217,6 +217,7 @@ function machine({ host }) {
         "The chain's data",
         [bytes(host.storeBytes), host.growthBytesPerDay > 0 && `, growing by ${bytes(host.growthBytesPerDay)} a day`],
       ],
+      host.nativeLimitBytes > 0 && ["Native calls' data", `${bytes(host.nativeBytes)} of at most ${bytes(host.nativeLimitBytes)}`],
       [
         "The disk lasts",
         host.diskDays === null ? "no growth measured yet" : `about ${countOf(Math.ceil(host.diskDays), "day")}`,
