@@ -69,13 +69,18 @@ def status(
         if not standing.is_registered and "enclave" not in found:
             raise OperationError(standing.line) if standing.is_syncing else NotRegistered(standing)
     else:
-        is_missed = bool(stopped) and standing.state is StandingState.ACTIVE
-        if is_missed:
-            found["problems"].remove(stopped)
-        rows = _rows(standing, found, "registered, but not working" if is_missed else standing.summary)
-        print(prose_fields((name, one_line(text)) for name, text in rows if text), flush=True)
-        if is_missed:
-            raise OperationError(stopped)
+        _print_table(standing, found, stopped)
+
+
+def _print_table(standing: MinerStanding, found: dict[str, Any], stopped: str) -> None:
+    """Print the status. `stopped` says that the node does not answer, which is an error if it should work."""
+    is_missed = bool(stopped) and standing.state is StandingState.ACTIVE
+    if is_missed:
+        found["problems"].remove(stopped)
+    rows = _rows(standing, found, "registered, but not working" if is_missed else standing.summary)
+    print(prose_fields((name, one_line(text)) for name, text in rows if text), flush=True)
+    if is_missed:
+        raise OperationError(stopped)
 
 
 def _rows(
