@@ -253,7 +253,7 @@ def map_lines(
                 after_runner.callback(runner.folder.close)
                 if isinstance(results, FileResults):
                     if runner.job is not None:
-                        results.discard_earlier(runner.job.banned_miners())
+                        results.discard_earlier(runner.job.banned_miners(results.written_at))
                         # A result can become void until the job has closed.
                         after_runner.callback(line_map.drop_void)
                         after_runner.callback(line_map.drop_suspects, results, runner.job)

@@ -80,6 +80,8 @@ class FileResults:
     ----------
     seed
         The seed that the records name, if any.
+    written_at
+        The Unix time at which an earlier run has last changed the file. None of its records is younger.
 
     Raises
     ------
@@ -101,6 +103,7 @@ class FileResults:
             raise OperationError(f"--output {path} cannot be written: {error.strerror}") from error
         try:
             self._lock()
+            self.written_at = os.fstat(self._descriptor).st_mtime
             self._read()
         except BaseException:
             os.close(self._descriptor)

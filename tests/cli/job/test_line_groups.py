@@ -12,8 +12,10 @@ from noria.client.network_executor import Executor
 from noria.client.network_futures import NetworkFuture
 from noria.functions.capture.scripts import read_script
 from noria.market.requester.errors import CallCancelled
+from noria.primitives.types import Address
 from tests.cli.command import noria_here
 from tests.client.network_world import world
+from tests.client.resume.bans import ban_until_now
 
 pytestmark = pytest.mark.slow
 COUNT = 60
@@ -194,3 +196,16 @@ def test_a_script_that_could_keep_state_shares_no_unit(tmp_path, text, expected)
     (tmp_path / "script.py").write_text(f"{text}\ndef main(): pass\n")
     script = read_script(tmp_path / "script.py")
     assert may_share_units(script, script.function("main")) is expected
+
+
+def test_a_line_runs_again_if_its_miner_was_banned_since_even_if_that_has_expired(
+    run, tmp_path, monkeypatch, capsys
+):
+    _, [record], units = run(SEEDED, [1])
+    [unit] = units.values()
+    with world(monkeypatch, tmp_path):
+        ban_until_now(
+            unit.receipt.replicas[0].receipt.genesis_root, Address(bytes.fromhex(record["miners"][0][2:]))
+        )
+        reports = [noria_here(capsys, "job", "run", *MAP, "job").stderr for _ in range(2)]
+    assert ["1 done before" in report for report in reports] == [False, True]

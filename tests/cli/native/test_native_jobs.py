@@ -4,14 +4,20 @@ import json
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 from PIL import Image
 
+from noria.batch.native.record import NAME
+from noria.client.resume.folder import open_folder
+from noria.client.resume.tables import ResumeTables
+from noria.market.requester.verification.verified_result import VerifiedResult
 from tests.cli.command import NORIA, assert_one_line_error, noria
 from tests.cli.native.folders import query
+from tests.client.resume.bans import ban_until_now
 from tests.conftest import REPOSITORY
 from tests.native.jails import require_jail
 from tests.node.networks import wait_for
@@ -86,6 +92,17 @@ def test_a_map_runs_only_what_its_folder_lacks() -> None:
     third = noria(*MAP, *COMMAND)
     assert (third.returncode, third.stdout) == (0, second.stdout)
     assert "nothing was spent" in third.stderr
+
+    with closing(open_folder(Path("out", NAME))) as folder:
+        stored = ResumeTables(folder).finished(query("select max(id) from results")[0][0])
+    receipt = stored.result.result(VerifiedResult).replicas[0].receipt
+    ban_until_now(receipt.genesis_root, receipt.miner)
+    fourth = noria(*MAP, *COMMAND)
+    assert "miner has been banned" in fourth.stderr
+    assert (fourth.returncode, fourth.stdout) == (0, saved("new", "one", "two words"))
+    assert set(fourth.stdout.splitlines()).isdisjoint(second.stdout.splitlines())
+    assert "nothing was spent" in noria(*MAP, *COMMAND).stderr
+
     Path("greeting.txt").write_text("goodbye")
     assert_one_line_error(noria(*MAP, *COMMAND), 2, "other --files")
 

@@ -102,10 +102,10 @@ class PaidLines:
         """Return the ids of the records that have become void since the last call."""
         return {each for unit in self.job.void_units() for each in self._record_units.pop(unit, ())}
 
-    def banned_miners(self) -> set[str]:
-        """Return the miners that this user has banned on the job's chain, in this job or before."""
+    def banned_miners(self, since: float | None = None) -> set[str]:
+        """Return the miners that this job has caught, and those of `JobHandle.earlier_bans`."""
         caught = {each.miner for each in self.job.view().assignments if each.state == "banned"}
-        return caught | self.job.earlier_bans()
+        return caught | self.job.earlier_bans(since)
 
     def show(self, progress: BatchProgress, done: int, note: str) -> None:
         """Show the job's progress."""

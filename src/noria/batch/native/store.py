@@ -33,6 +33,7 @@ from noria.client.files.inputs.hidden import is_hidden_entry
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.places import WrittenPlaces, saved_paths, versions_in, with_folders
+from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.folder import open_folder
 from noria.client.resume.interrupted import bring_back_missing
 from noria.client.resume.reader import StoredResultDecoder
@@ -52,6 +53,7 @@ from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import printable
+from noria.primitives.voice import Once
 from noria.work.files.manifest import EMPTY_FOLDER
 
 if TYPE_CHECKING:
@@ -91,6 +93,7 @@ class LineStore(AbstractContextManager["LineStore"]):
         self._reporter = job.reporter
         self._allowed = Allowed.of(job.options.get("allow"))
         self._history: ProjectHistory | None = None
+        self._told = Once()
         with as_bad_argument():
             self._output = OutputFolder(command.output_dir)
         with ExitStack() as held:
@@ -104,6 +107,7 @@ class LineStore(AbstractContextManager["LineStore"]):
                 )
             self._folder = held.enter_context(closing(open_folder(self._path)))
             self._tables = ResumeTables(self._folder)
+            self._checks = ReuseChecks(self._folder, None)
             import_lines(self._folder)
             earlier = read_value(self._path / "run", SavedRun)
             self._has_results = bool(self._tables.query("select 1 from results limit 1"))
@@ -155,6 +159,7 @@ class LineStore(AbstractContextManager["LineStore"]):
         self._open(native.files, native.project)
         self._session = run = ResumeSession(self, None, native.files, native.streams, policy)
         self._held.callback(run.close)
+        self._checks = run.checks
         # `LineEdits` replaces this history, which compares all the changed files for each call.
         run.edits = None
         run.report.has_line = False
@@ -299,6 +304,10 @@ class LineStore(AbstractContextManager["LineStore"]):
         if finished is None:
             return None
         result = finished.result.result(VerifiedResult)
+        if not self.collects and self._checks.is_banned(finished.checked, result):
+            if self._told.claim("banned"):
+                self._reporter.note("lines run again if their miner has been banned since")
+            return None
         in_project = self._history.reuse(result, self._began) if self._history else {}
         if (in_project is None and not self.collects) or not self._has_files(line, list(finished.files)):
             return None

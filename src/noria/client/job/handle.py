@@ -77,12 +77,16 @@ class JobHandle:
         """Return the node that answered first, or a light client's folder, and the facts of its chain."""
         return self._job_thread.url, self._job_thread.facts
 
-    def earlier_bans(self) -> set[str]:
-        """Return the addresses of the miners that this user has banned on the job's chain."""
-        from noria.market.requester.journal import JobJournal
+    def earlier_bans(self, since: float | None = None) -> set[str]:
+        """Return the addresses of the miners that this user has banned on the job's chain.
 
+        A ban that has expired counts only if it has lasted beyond the Unix time `since`.
+        """
+        from noria.market.requester.journal import BAN_SECONDS, JobJournal
+
+        age = None if since is None else BAN_SECONDS + max(0.0, time.time() - since)
         with closing(JobJournal()) as journal:
-            return set(map(checksum_address, journal.bans(self._job_thread.facts.genesis_root)))
+            return set(map(checksum_address, journal.bans(self._job_thread.facts.genesis_root, age)))
 
     def dispute(self, *, is_interrupted: bool = False) -> None:
         """Take the closed job's liars to court, if the settings allow it, and print the outcome."""

@@ -91,12 +91,18 @@ class ReuseChecks:
             return UNAUDITED
         if self._query("select 1 from void where run = ? and unit = ?", checked.run, result.unit_id):
             return CONTRADICTED
+        return BANNED if self.is_banned(checked, result) else ""
+
+    def is_banned(self, checked: VerificationRecord, result: VerifiedResult) -> bool:
+        """Return whether a stored result depends on a miner that was banned later. Else trust its miners."""
+        if result.own_run:
+            return False
         miners = {(signed.receipt.genesis_root, signed.receipt.miner) for signed in result.replicas}
         # A ban that has expired since still counts. Only one that ended before the result does not.
         if any(self._banned_until(*miner) > checked.at for miner in miners):
-            return BANNED
+            return True
         self._trusted |= miners
-        return ""
+        return False
 
     def conclude(self, view: JobView | None, *, is_interrupted: bool) -> list[Address]:
         """Store the verdicts of a closed job. Return the miners of reused results that are banned by now."""
