@@ -259,6 +259,23 @@ class TestShortCallsShareUnits:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("shutter", ["waits", "leaves", "callback"])
+def test_waiting_calls_outlast_the_shutdown_of_a_borrowed_executor(shutter, tmp_path):
+    with constructor("network", tmp_path) as create, create() as owner, Pool(executor=owner.executor) as pool:
+        are_sent = threading.Event()
+        shut_down = functools.partial(owner.executor.shutdown, wait=shutter != "leaves")
+        callback = (lambda _: are_sent.wait(PATIENCE) and shut_down()) if shutter == "callback" else None
+        # The calls behind a failed one need further units.
+        results = [pool.apply_async(inverse, (item,), callback=callback) for item in [1] * 20 + [0, 2, 3]]
+        are_sent.set()
+        if not callback:
+            shut_down()
+        with pytest.raises(ZeroDivisionError):
+            results.pop(20).get(PATIENCE)
+        assert [result.get(PATIENCE) for result in results] == [12] * 20 + [6, 4]
+
+
+@pytest.mark.long
 def test_an_endless_call_in_a_chunk_holds_back_no_other_result(tmp_path, monkeypatch):
     monkeypatch.setattr(ChunkSizer, "size", lambda _: 20)
     with constructor("native", tmp_path) as create, create() as pool:

@@ -70,6 +70,8 @@ class ResultDelivery:
     def deliver(self, task: PoolTask, positions: range, outcome: Chunk) -> None:
         """Pass on the outcome of some of a task's calls."""
         self.thread.post(partial(self._deliver, task, positions, outcome))
+        if isinstance(task.receiver, FunctionQueue):
+            task.receiver.count_ended(len(positions))
 
     def expect(self, task: PoolTask, calls: int) -> None:
         """Let a task end when so many calls have been delivered."""

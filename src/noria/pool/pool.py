@@ -180,6 +180,8 @@ class Pool(multiprocessing.pool.Pool):
     def _start_line(self, func: Callable[..., Any], line: FunctionQueue) -> None:
         # The task thread may be busy with an `imap` that waits for these results.
         _, feed = self._prepare(func, line.items, None, line)
+        # The owner of a borrowed executor may shut it down while these calls wait for their units.
+        self._dispatcher.calls.graph.hold(line.closed)
         threading.Thread(target=feed, name="noria-pool-line", daemon=True).start()
 
     def _start_call(

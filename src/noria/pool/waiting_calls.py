@@ -9,6 +9,7 @@ import itertools
 import threading
 import weakref
 from collections.abc import Callable, Hashable, Iterator
+from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any
 
@@ -21,23 +22,33 @@ from noria.pool.results import PoolResult
 
 
 class FunctionQueue:
-    """The `items` of a map, and the receiver of its outcomes. It closes when all its calls have ended."""
+    """The `items` of a map, and the receiver of its outcomes. It is `closed` after its last call's end."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._queue: SimpleQueue[Arguments | None] = SimpleQueue()
         self._positions = itertools.count()
         self._results: dict[int, PoolResult[Any]] = {}
-        self._is_open = True
+        self._unfinished = 0
+        self.closed: Future[None] = Future()
         self.items: Iterator[Any] = iter(self._queue.get, None)
 
     def add(self, arguments: Arguments, result: PoolResult[Any]) -> bool:
         """Append a call, or return False if the line has closed."""
         with self._lock:
-            if self._is_open:
-                self._results[next(self._positions)] = result
-                self._queue.put(arguments)
-            return self._is_open
+            if self.closed.done():
+                return False
+            self._results[next(self._positions)] = result
+            self._unfinished += 1
+            self._queue.put(arguments)
+            return True
+
+    def count_ended(self, calls: int) -> None:
+        """Count calls before `receive` gets them, because a callback may shut down and await `closed`."""
+        with self._lock:
+            self._unfinished -= calls
+            if self._unfinished <= 0:
+                self._close()
 
     def receive(self, positions: range, outcome: Chunk) -> None:
         """Complete the results of some calls. A callback may abandon the line meanwhile."""
@@ -46,9 +57,6 @@ class FunctionQueue:
             if result := self._results.pop(position, None):
                 result.receive(range(1), ([values[offset]], None) if offset < len(values) else ([], error))
                 result.complete()
-        with self._lock:
-            if not self._results:
-                self._close()
 
     def abandon(self) -> None:
         """Close the line, and end the results that have not arrived."""
@@ -60,8 +68,9 @@ class FunctionQueue:
     complete = abandon
 
     def _close(self) -> None:
-        self._is_open = False
-        self._queue.put(None)
+        if not self.closed.done():
+            self._queue.put(None)
+            self.closed.set_result(None)
 
 
 class WaitingCalls:

@@ -83,6 +83,7 @@ class TaskGraph:
         self._changed = threading.Condition(threading.RLock())
         self._own: weakref.WeakKeyDictionary[Future[Any], _FutureValue | None] = weakref.WeakKeyDictionary()
         self._waiting: dict[DependantFuture[Any], _WaitingCall] = {}
+        self._holds: set[Future[None]] = set()
         self._steps: deque[Callable[[], object]] = deque()
         self._at_end: list[Callable[[], object]] = []
         self._thread: threading.Thread | None = None
@@ -125,10 +126,7 @@ class TaskGraph:
         values = [self._value_of(future) for future in found.futures]
         dependant: DependantFuture[Any] = self.adopt(DependantFuture(kind))
         with self._changed:
-            if self._thread is None:
-                thread = threading.Thread(target=self._serve, name="noria-graph", daemon=True)
-                thread.start()
-                self._thread = thread
+            self._start_thread()
             self._waiting[dependant] = _WaitingCall(start, function, fill, values, len(values))
         self._counter.expect(1)
         reference = weakref.ref(dependant)
@@ -136,6 +134,24 @@ class TaskGraph:
         for future in found.futures:
             future.add_done_callback(partial(self._queue_arrival, reference))
         return cast("F", dependant)
+
+    def hold(self, until: Future[None]) -> None:
+        """Stay busy until a future is done, for accepted calls that get their units elsewhere."""
+        with self._changed:
+            self._start_thread()
+            self._holds.add(until)
+        until.add_done_callback(self._release)
+
+    def _release(self, until: Future[None]) -> None:
+        with self._changed:
+            self._holds.remove(until)
+            self._changed.notify_all()
+
+    def _start_thread(self) -> None:
+        if self._thread is None:
+            thread = threading.Thread(target=self._serve, name="noria-graph", daemon=True)
+            thread.start()
+            self._thread = thread
 
     @property
     def is_busy(self) -> bool:
@@ -223,7 +239,7 @@ class TaskGraph:
 
     def _next_step(self) -> Callable[[], object] | None:
         with self._changed:
-            self._changed.wait_for(lambda: self._steps or not self._waiting)
+            self._changed.wait_for(lambda: self._steps or not (self._waiting or self._holds))
             if self._steps:
                 return self._steps.popleft()
             if self._at_end:
