@@ -115,6 +115,37 @@ def test_only_an_ordinary_line_may_stand_where_quoting_cannot_protect_it(code: s
         plan(command, ["7", "$(touch x)"])
 
 
+@pytest.mark.parametrize("command", ["script -qc 'wc {}' log", 'su --command="wc {}"', "any 'a={};b'"])
+def test_only_an_ordinary_line_enters_a_text_that_any_program_could_run(command: str) -> None:
+    assert plan(command, ["7"])[0].words == tuple(shlex.split(command.replace("{}", "7")))
+    for each in command, f"sh -c {shlex.quote('echo; ' + command.replace('a={};b', 'a;{}'))}":
+        with pytest.raises(BadArgument, match="pass it as an argument"):
+            plan(each, ["7; touch x"])
+
+
+def test_any_line_may_be_printed_or_be_a_part_of_a_name() -> None:
+    assert plan("echo 'at {}'", ["a;b"])[0].words == ("echo", "at a;b")
+    assert plan("any --out=dir/{}.txt", ["a b"])[0].words == ("any", "--out=dir/a b.txt")
+    [line] = plan("""sh -c 'n="$(basename "{}")"; echo "$n is $(basename "{}")"'""", ["d/a;b"])
+    assert subprocess.check_output(line.words) == b"a;b is a;b\n"
+
+
+@pytest.mark.parametrize(
+    ("code", "line"),
+    [
+        ("[[ {} -eq 1 ]]", "a[$(touch x)]"),
+        ("n={}; echo $((n + 1))", "a[`touch x`]"),
+        ("declare -a list={}", "($(touch x))"),
+        ('let "a[{}]=1"', "$(touch x)"),
+    ],
+)
+def test_a_line_that_bash_would_evaluate_is_refused(code: str, line: str) -> None:
+    command = f"bash -c {shlex.quote(code)}"
+    assert len(plan(command, ["1", "a [1] (fee $5)"])) == 2
+    with pytest.raises(BadArgument, match="as code"):
+        plan(command, [line])
+
+
 def test_only_gnu_parallel_itself_gets_a_list_after_colons() -> None:
     with pytest.raises(BadArgument, match="--map FILE"):
         plan("echo {} ::: a b", ["c"])

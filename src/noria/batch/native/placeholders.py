@@ -3,6 +3,9 @@
 In the text after ``sh -c``, a value must not become code. One with special characters goes into a variable,
 and the placeholder becomes a reference to that: ``echo {}`` runs as ``noria_0='a $b'; echo "${noria_0}"``.
 A shell never parses a variable's content, so even a misjudged quotation mark cannot run the value.
+
+Nothing shows whether another program gives an argument to a shell, as ``su -c`` does. So only an ordinary
+value may become a part of a longer text, which could be a command, unless that text is merely printed.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import posixpath
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from noria.primitives.errors import BadArgument
@@ -41,6 +45,11 @@ _READS_AGAIN: Final = re.compile(
     r"\s*(?:(?:eval|trap|ssh|parallel)\s|(?:\.|source) +<\()"
 )
 """Shell code that may run a variable's content, or whose brackets do not pair up."""
+_SEPARATOR: Final = re.compile(r"[\s;|&<>`]|\$\(")
+"""An argument with one of these could be a command, and not only a name such as ``--out=dir/{}.txt``."""
+_PRINTS: Final = re.compile(r"(?:^|[\s;|&({])(?:echo|printf)\s[^;|&\n]*\Z")
+_EVALUATED: Final = re.compile(r"[\[(].*(?:\$[({]|`|[<>]\()", re.DOTALL)
+"""A command inside brackets. Bash runs that even from a variable, wherever it expects a number or a name."""
 _ORDINARY: Final = re.compile(r"[\w@%+=:,./-]+")
 _SPECIAL: Final = {"%s": r'[$`"\\]', "'\"%s\"'": "'", '"%s"': r"[^\w@%+=:,./-]"}
 """By `_Place.reference`: the characters that are no text to a shell at such a place."""
@@ -66,9 +75,12 @@ class _Place(NamedTuple):
         """Return what replaces the placeholder, and add the variable that this needs to `settings`."""
         if self.reference is None or (_ORDINARY.fullmatch(value) and not (self.is_joined and self.reference)):
             return value
+        in_subscript = "[" * bool(re.search(r"\w\[[^\]]*\Z", self.found.string[: self.found.start()]))
+        if _EVALUATED.search(in_subscript + value):
+            raise BadArgument(f"Bash could read {value!r:.60} as code where it computes: remove that line")
         if not self.reference:
             raise BadArgument(
-                f"the shell could read {value!r:.60} as code at {self.found[0]}: pass it as an argument, "
+                f"a shell could read {value!r:.60} as code at {self.found[0]}: pass it as an argument, "
                 f"""as in sh -c 'echo "$1"' sh {self.found[0]}"""
             )
         name = f"noria_{len(settings)}"
@@ -91,7 +103,9 @@ class CommandTemplate:
             found = [each for each in _PLACEHOLDER.finditer(word) if not _is_count(each, before, count)]
             is_whole = bool(found) and found[0][0] == word
             self.runs_lines |= is_whole and bool(shell)
-            places = [_place(each, count, shell[0] if shell and not is_whole else "") for each in found]
+            code_of = shell[0] if shell and not is_whole else ""
+            is_text = not index or words[0] in ("echo", "printf")
+            places = [_place(each, count, code_of, is_text=is_text) for each in found]
             self._words.append((word, places, is_whole and not shell))
         self._places = [place for _, each, _ in self._words for place in each]
         if unused := set(range(count)).difference(*(place.lists for place in self._places)):
@@ -142,8 +156,11 @@ def _is_count(found: re.Match[str], earlier_words: str, count: int) -> bool:
     return False
 
 
-def _place(found: re.Match[str], count: int, shell: str) -> _Place:
-    """Read a placeholder. It stands in the code of `shell`, unless that is empty."""
+def _place(found: re.Match[str], count: int, shell: str, *, is_text: bool) -> _Place:
+    """Read a placeholder. It stands in the code of `shell`, unless that is empty.
+
+    Its word `is_text` if that names the program, or is only printed.
+    """
     number = int(found[1] or 1)
     if not (found[2] in _PARTS or found[0] == "{#}") or not 0 < abs(number) <= count:
         raise BadArgument(
@@ -153,8 +170,7 @@ def _place(found: re.Match[str], count: int, shell: str) -> _Place:
     lists = range(count) if found[1] is None else [number - 1 if number > 0 else number + count]
     before, after = found.string[: found.start()], found.string[found.end() :]
     if not shell:
-        # Another program may start a shell, as in env -S 'sh -c "echo {}"'.
-        return _Place(found, lists, "" if re.search(_SHELL, before) else None)
+        return _Place(found, lists, "" if _SEPARATOR.search(found.string) and not is_text else None)
     is_joined = bool(re.search(r"\$[A-Za-z_]\w*\Z", before)) or after.startswith(("<", ">"))
     is_unsafe = shell.startswith(("fish", "csh", "tcsh")) or _READS_AGAIN.search(found.string)
     return _Place(found, lists, "" if is_unsafe else _reference_after(before), is_joined)
@@ -163,13 +179,22 @@ def _place(found: re.Match[str], count: int, shell: str) -> _Place:
 def _reference_after(code: str) -> str:
     """Return the `_Place.reference` that fits the quotation marks which are open at the end of `code`."""
     opened = [""]
+    texts = [""]
+    """The code since each of the `opened` marks, up to the next one."""
     at = 0
     while token := re.compile(_TOKENS.get(opened[-1], _UNQUOTED), re.DOTALL).search(code, at):
+        texts[-1] += code[at : token.start()]
         at = token.end()
         if token[0] == _ENDS.get(opened[-1]):
             opened.pop()
+            texts.pop()
         elif token[0] in _ENDS or token[0] == "<<":
             opened.append(token[0])
+            texts.append("")
+    texts[-1] += code[at:]
+    for mark, (command, text) in zip(opened[1:], pairwise(texts), strict=True):
+        if mark in ("'", '"') and _SEPARATOR.search(text) and not _PRINTS.search(command):
+            return ""
     # Arithmetic, an expansion and a here-document have other rules for quotation marks.
     if code[at:].endswith(("\\", "$")) or re.search(r"\(\(|\$[{']|<<", "".join(opened)):
         return ""
