@@ -142,9 +142,9 @@ class HostWorld(World):
         answer = await self.miner.ask(Order(job, 0, [unit], boss.voucher(RICH)))
         return boss, answer.refused[0].message if answer.refused else ""
 
-    async def script(self, action, path="", offset=0, *, key=BOSS, name=NAME):
+    async def script(self, action, path="", offset=0, *, key=BOSS, name=NAME, paths=()):
         signature = key.sign(script_digest(ROOT, "laptop"))
-        return await self.miner.ask(AskScript(signature, name, action, path, offset), "laptop")
+        return await self.miner.ask(AskScript(signature, name, action, path, offset, paths), "laptop")
 
     async def state(self):
         return (await self.script("state")).state

@@ -8,7 +8,7 @@ import pytest
 
 from noria.jail.driver import requests
 from noria.jail.driver.hosting import Uptime
-from noria.jail.driver.requests import list_changes, read_piece, read_written
+from noria.jail.driver.requests import list_changes, read_many, read_piece, read_written
 from noria.jail.driver.store import content_hash, fingerprint
 from noria.market.messages import (
     OMITTED_MAX,
@@ -37,6 +37,14 @@ def listed(project, sent=(), bytes_max=1 << 30):
     listing = list_changes(project.parent, dict.fromkeys(sent, SENT), bytes_max, lambda: None)
     decode_answer(encode_message(ScriptAnswer(files=tuple(listing.files), omitted=tuple(listing.omitted))))
     return [(one.path, one.is_deleted) for one in listing.files if not one.is_omitted], listing.omitted
+
+
+def test_a_batch_follows_no_link_and_fits_in_one_piece(project):
+    half = bytes(PIECE_BYTES_MAX // 2)
+    (project / "half").write_bytes(half)
+    (project / "link").symlink_to("../private/file")
+    paths = ["link", "../private/file", "half", "half", "half"]
+    assert read_many(project.parent, paths) == (b"", b"", half, half)
 
 
 def test_links_and_pipes_are_named_but_neither_read_nor_taken_for_deletions(project):

@@ -56,6 +56,11 @@ async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
         ("gone", 0, True),
     ]
     assert (await world.script("read", "new")).data == b"old"
+    assert (await world.script("read-many", paths=("new", "gone", "changed"))).contents == (
+        b"old",
+        b"",
+        b"more\n",
+    )
     [result] = (await world.eventually(boss.collect, lambda got: got.results)).results
     assert (result.status, result.fuel) == (Status.FAILED, result.milliseconds * SECOND // 1000)
     assert b"5ec2e7" not in (world.folder / terms.STATE_FILE).read_bytes()

@@ -7,7 +7,7 @@ import errno
 import os
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -15,14 +15,15 @@ import pytest
 
 from noria.cli.job.script_files import _failure, _file_lines, _file_warnings
 from noria.client.files.delivery import writer
-from noria.client.files.output import DiskRoom
+from noria.client.files.delivery.backups import Backups, digest_of
+from noria.client.files.output import DiskRoom, staged
 from noria.client.files.report import UNOBSERVED
 from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
 from noria.native.driver.account import make_grant
 from noria.operate.submitted import collecting, records, watching
 from noria.operate.submitted.collecting import collect_files, save_sent
-from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink
+from noria.operate.submitted.link import HostFailed, HostRefused, HostSilent, ScriptLink
 from noria.operate.submitted.placing import EDITED, FAILED, NOT_EMPTY, RUNNING, CollectedFiles, is_program
 from noria.operate.submitted.project import places_of, read_project
 from noria.primitives.errors import OperationError
@@ -67,6 +68,7 @@ class Script:
         self.changes: dict[str, bytes | None] = {}
         self.now = ScriptState(self.record.name, "ended", exit_code=0)
         self.is_deleted = False
+        self.requests: list[str] = []
         self.on_read: Callable[[str, bytes], bytes] = lambda _name, data: data
 
     def send(self) -> None:
@@ -75,7 +77,14 @@ class Script:
     async def state(self) -> ScriptState:
         return self.now
 
-    async def ask(self, action: str, path: str = "", offset: int = 0) -> ScriptAnswer:
+    async def ask(
+        self, action: str, path: str = "", offset: int = 0, paths: Sequence[str] = ()
+    ) -> ScriptAnswer:
+        self.requests.append(action)
+        if action == "read-many":
+            return ScriptAnswer(
+                contents=tuple(self.on_read(name, self.changes[name] or b"") for name in paths)
+            )
         if action == "files":
             files = [self._listed(*each) for each in self.changes.items()]
             files += [ScriptFile(name, is_omitted=True) for name in self.links]
@@ -263,7 +272,10 @@ def test_the_report_gives_each_reason_and_takes_saved_results_for_no_fault(scrip
     ]
 
 
-def test_an_interrupted_download_continues_where_it_has_stopped(script: Script) -> None:
+def test_an_interrupted_download_continues_where_it_has_stopped(
+    script: Script, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(collecting, "SMALL_BYTES_MAX", 0)
     script.changes = {"a": b"first", "table.csv": b"0123456789"}
     pieces = []
 
@@ -282,17 +294,74 @@ def test_an_interrupted_download_continues_where_it_has_stopped(script: Script) 
     assert pieces[4:] == [b"345", b"678", b"9"]
 
 
-def test_a_full_disk_loses_nothing(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
-    def full(*_: Any) -> None:
+def test_small_files_share_requests_and_the_journal_knows_them(
+    script: Script, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(collecting, "SCRIPT_BATCH_MAX", 4)
+    monkeypatch.setattr(collecting, "PIECE_BYTES_MAX", 20)
+    script.changes = {f"out/{number}": b"%d" % number for number in range(6)}
+    script.changes |= {"table.csv": b"t" * 15, "z": b"z" * 15}
+    found = script.collect()
+    assert (script.files(), sorted(found.written)) == (SENT | script.changes, sorted(script.changes))
+    assert [each for each in script.requests if each.startswith("read")] == ["read-many"] * 3
+    assert backups(found) == {b"old\n"}
+    assert Backups(script.base).has_written("out/5", digest_of(script.base / "out/5"))
+
+
+def test_a_new_file_is_synced_before_it_has_its_name_and_its_folders_before_the_host_forgets(
+    script: Script, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = script.base / "out/deep/a"
+    synced = set()
+    monkeypatch.setattr(
+        os, "fsync", lambda number: synced.add((os.fstat(number).st_ino, path.exists(), script.is_deleted))
+    )
+    script.changes = {"out/deep/a": b"1"}
+    script.collect()
+    assert (path.stat().st_ino, False, False) in synced
+    assert {(folder.stat().st_ino, True, False) for folder in path.parents[:3]} <= synced
+
+
+@pytest.mark.parametrize("flaw", ["refused", "wrong", "grown"])
+def test_a_flawed_batch_spoils_no_file(script: Script, flaw: str) -> None:
+    def read(_name: str, data: bytes) -> bytes:
+        if script.requests[-1] == "read":
+            return data
+        if flaw == "refused":
+            raise HostRefused("ws1 refuses")
+        return data.upper() if flaw == "wrong" else data + b"more"
+
+    script.changes = {"new": b"first", "table.csv": b"second"}
+    script.on_read = read
+    script.collect()
+    assert (script.files(), "read" in script.requests) == (SENT | script.changes, flaw != "grown")
+
+
+def test_a_file_that_the_user_creates_during_a_batch_stays(
+    script: Script, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def create_and_stage(*arguments: Any, **options: Any) -> Any:
+        (script.base / "b").write_bytes(b"mine")
+        return staged(*arguments, **options)
+
+    monkeypatch.setattr(writer, "staged", create_and_stage)
+    script.changes = {"a": b"1", "b": b"2"}
+    script.collect()
+    assert script.files() == SENT | {"a": b"1", "b": b"mine", "b.job-7": b"2"}
+
+
+@pytest.mark.parametrize("name", ["table.csv", "new"])
+def test_a_full_disk_loses_nothing(script: Script, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    def full(*_: Any, **__: Any) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    script.changes = {"table.csv": b"new rows\n"}
+    script.changes = {name: b"new rows\n"}
     with monkeypatch.context() as patch:
         patch.setattr(writer, "staged", full)
         with pytest.raises(OperationError, match=r"disk is full.*ws1 keeps all files"):
             script.collect()
     assert (script.files(), script.is_deleted) == (SENT, False)
-    assert script.collect().written == ["table.csv"]
+    assert script.collect().written == [name]
 
 
 def test_a_host_cannot_write_code_or_leave_the_project(script: Script, tmp_path: Path) -> None:
@@ -342,6 +411,7 @@ def test_an_endless_answer_ends(script: Script, monkeypatch: pytest.MonkeyPatch,
 
 def test_a_host_that_drips_is_given_up(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collecting, "FILE_SECONDS", -1)
+    monkeypatch.setattr(collecting, "SMALL_BYTES_MAX", 0)
     script.changes = {"table.csv": b"new rows\n"}
     with pytest.raises(HostFailed, match="too slowly"):
         script.collect()

@@ -22,7 +22,7 @@ from noria.client.files.spellings import DiskSpellings, contrast, real_path, sto
 from noria.client.files.stamps import Stamp
 from noria.market.requester.lifecycle.warnings import MachineTrouble
 from noria.primitives.system.descriptors import borrowed_file
-from noria.primitives.system.storage import sync_descriptor
+from noria.primitives.system.storage import begin_sync, sync_descriptor
 from noria.primitives.voice import warn
 from noria.work.errors import MalformedResult
 from noria.work.files.manifest import CHUNK_BYTES
@@ -284,8 +284,11 @@ def version_of(content: Content) -> str:
 
 
 @contextmanager
-def staged(folder: int, data: Streamed) -> Iterator[str]:
-    """Write a hidden file in an open folder, and yield its name, which is removed afterwards."""
+def staged(folder: int, data: Streamed, *, syncs: bool = True) -> Iterator[str]:
+    """Write a hidden file in an open folder, and yield its name, which is removed afterwards.
+
+    Unless this `syncs`, the disk only begins to write, and the caller must sync the file before renaming it.
+    """
     partial = partial_name()
     try:
         with os.fdopen(_create(folder, partial, data.stamp.closed if data.stamp else 0), "wb") as file:
@@ -293,7 +296,7 @@ def staged(folder: int, data: Streamed) -> Iterator[str]:
             file.flush()
             if data.stamp is not None:
                 data.stamp.apply(file.fileno())
-            sync_descriptor(file.fileno())
+            (sync_descriptor if syncs else begin_sync)(file.fileno())
         yield partial
     finally:
         with suppress(FileNotFoundError):

@@ -135,7 +135,7 @@ class WrittenPlaces:
             for below, saved in saved_names([without_levels(name)]).items():
                 found[name] = name if name in own else name.removesuffix(below) + saved
         covered = ((name, saved) for name, saved in found.items() if self.covers(saved))
-        return {name: saved for name, saved in covered if not (self.protects(name) or self.protects(saved))}
+        return {name: saved for name, saved in covered if not any(map(self.protects, {name, saved}))}
 
     def renamed(self, names: Iterable[str]) -> list[str]:
         """Return those of these files that get a suffix, unless they are `own_code`."""

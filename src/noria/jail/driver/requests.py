@@ -12,7 +12,7 @@ import os
 import stat
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import islice
@@ -152,6 +152,8 @@ class ScriptRequests:
         # The state comes first. If it says that the script has ended, the data after it is complete.
         state = driver.state()
         kept = driver.folder.kept
+        if request.action == "read-many":
+            return ScriptAnswer(state, contents=await asyncio.to_thread(read_many, kept, request.paths))
         if request.action == "log":
             data, has_more = await asyncio.to_thread(read_piece, kept, terms.LOG, request.offset)
         else:
@@ -220,6 +222,21 @@ def read_written(kept: Path, path: str, offset: int) -> tuple[bytes, bool]:
     """Like `read_piece`, for a path of a `WrittenFiles`."""
     folder = terms.HOME if path.startswith(HOME_PREFIX) else terms.PROJECT
     return read_piece(kept / folder, path.removeprefix(HOME_PREFIX), offset)
+
+
+def read_many(kept: Path, paths: Iterable[str]) -> tuple[bytes, ...]:
+    """Return `ScriptAnswer.contents`."""
+    contents = []
+    room = PIECE_BYTES_MAX
+    for path in paths:
+        try:
+            data, _ = read_written(kept, path, 0)
+        except OSError:
+            data = b""
+        if (room := room - len(data)) < 0:
+            break
+        contents.append(data)
+    return tuple(contents)
 
 
 def read_piece(folder: Path, path: str, offset: int) -> tuple[bytes, bool]:

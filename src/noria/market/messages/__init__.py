@@ -45,6 +45,7 @@ from noria.market.messages.codec import (
 from noria.market.messages.drivers import (
     DRIVER_NAME,
     OMITTED_MAX,
+    SCRIPT_BATCH_MAX,
     SCRIPT_FILES_MAX,
     SCRIPT_PATH_MAX,
     AskScript,

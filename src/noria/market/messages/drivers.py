@@ -18,9 +18,11 @@ DRIVER_NAME: Final = r"[0-9a-f]{16}"
 SCRIPT_FILES_MAX: Final = 2048
 """Most files in one `ScriptAnswer`. `ScriptAnswer.next_offset` leads to the others."""
 SCRIPT_PATH_MAX: Final = 1024
+SCRIPT_BATCH_MAX: Final = 256
+"""Most files in one ``read-many``. Their paths fit a message, even at four bytes for each character."""
 OMITTED_MAX: Final = 32
 
-ScriptAction: TypeAlias = Literal["state", "log", "files", "read", "stop", "cancel", "delete"]
+ScriptAction: TypeAlias = Literal["state", "log", "files", "read", "read-many", "stop", "cancel", "delete"]
 ScriptPhase: TypeAlias = Literal["stored", "running", "ended"]
 ScriptPath: TypeAlias = Annotated[str, Meta(max_length=SCRIPT_PATH_MAX)]
 
@@ -109,6 +111,8 @@ class AskScript(Message, frozen=True, tag="script", omit_defaults=True):
         The file to ``read``, or the key of the call to ``cancel``.
     offset
         The first byte for ``log`` and ``read``, and the first entry for ``files``.
+    paths
+        The files for ``read-many``.
     """
 
     signature: Signed
@@ -116,6 +120,7 @@ class AskScript(Message, frozen=True, tag="script", omit_defaults=True):
     action: ScriptAction
     path: ScriptPath = ""
     offset: Count = 0
+    paths: Annotated[tuple[ScriptPath, ...], Meta(max_length=SCRIPT_BATCH_MAX)] = ()
 
 
 def script_digest(genesis_root: Hash32, peer: str) -> Hash32:
@@ -170,6 +175,7 @@ class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True
     """The response to `AskScript`. `next_offset` is the offset of the rest; None if there is no more.
 
     With the first of the `files` come sentences about the `omitted` ones, such as links, which cannot return.
+    `contents` has the first files of a ``read-many``, up to `PIECE_BYTES_MAX`. An unreadable one is empty.
     """
 
     state: ScriptState | None = None
@@ -177,3 +183,4 @@ class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)] = b""
     next_offset: Count | None = None
     omitted: Annotated[tuple[Reason, ...], Meta(max_length=OMITTED_MAX)] = ()
+    contents: Annotated[tuple[bytes, ...], Meta(max_length=SCRIPT_BATCH_MAX)] = ()

@@ -1,8 +1,11 @@
 """Brings a submitted script's files home, by the return trip of ``writes=["."]``.
 
-Each file is downloaded beside the record and checked against its hash, before it replaces anything. The
-*ledger* says which version of each file both sides have had. A local file with another version is the user's
-edit, and stays. Because each step compares hashes, a collection can be repeated or interrupted at any point.
+Each file is checked against its hash before it enters the project. Small ones come in batches, and the others
+are downloaded beside the record, so that an interrupted download can continue.
+
+The *ledger* says which version of each file both sides have had. A local file with another version is the
+user's edit, and stays. Because each step compares hashes, a collection can be repeated or interrupted at any
+point.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import asyncio
 import errno
 import shutil
 import time
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
@@ -25,9 +29,9 @@ from noria.bindings.access import ChainAccessError
 from noria.client.files.delivery.backups import digest_of
 from noria.client.files.inputs.snapshot import steps_of
 from noria.client.files.inputs.trees import CACHE
-from noria.client.files.output import FULL
+from noria.client.files.output import FULL, version_of
 from noria.jail.driver.terms import LOG, SENT_FILE, ScriptRecord
-from noria.market.messages import ScriptFile
+from noria.market.messages import PIECE_BYTES_MAX, SCRIPT_BATCH_MAX, ScriptFile
 from noria.market.requester.journal import JournalError
 from noria.operate.submitted import records
 from noria.operate.submitted.calls import fetch_calls
@@ -68,6 +72,8 @@ RESERVE_BYTES: Final = 64 << 20
 FILE_SECONDS: Final = 120.0
 BYTES_PER_SECOND_MIN: Final = 10_000
 """A file may take `FILE_SECONDS` and its size at this rate. The next collection continues a slower one."""
+SMALL_BYTES_MAX: Final = PIECE_BYTES_MAX // 4
+"""A larger file has too few neighbours in a batch to save much, and comes alone."""
 DIGEST_BYTES: Final = 20
 WAIT_SECONDS: Final = 2.0
 
@@ -137,13 +143,19 @@ async def _fetch_all(link: ScriptLink, record: ScriptRecord, found: CollectedFil
             delivery.remove(name)
         lacking = {name: each for name, each in wanted.items() if not delivery.has(name, each)}
         _require_room(Path(record.project), sum(each.size for each in lacking.values()))
-        for name, version in lacking.items():
-            path = folder_of(record.name) / INCOMING / version.digest
-            if await _download(link, name, version, path):
-                delivery.put(name, version, path)
-            else:
-                found.missing.append(name)
-            path.unlink(missing_ok=True)
+        for batch in _batches(lacking):
+            _require_room(Path(record.project), sum(each.size for each in batch.values()))
+            contents = await _read_small(link, batch)
+            for name in delivery.add_new(batch, contents):
+                path = folder_of(record.name) / INCOMING / batch[name].digest
+                path.parent.mkdir(exist_ok=True)
+                if name in contents:
+                    path.write_bytes(contents[name])
+                if await _download(link, name, batch[name], path):
+                    delivery.put(name, batch[name], path)
+                else:
+                    found.missing.append(name)
+                path.unlink(missing_ok=True)
         filled = {step for name in there for step in steps_of(name)[:-1]}
         for name, version in sorted(there.items()):
             if version == FOLDER and name in changed:
@@ -215,9 +227,35 @@ def _require_room(folder: Path, size: int) -> None:
         raise OSError(errno.ENOSPC, sizes, str(folder))
 
 
+def _batches(files: Mapping[str, FileVersion]) -> Iterator[dict[str, FileVersion]]:
+    """Divide files, in their order, so that the small ones of each part fit in one answer."""
+    batch: dict[str, FileVersion] = {}
+    batch_bytes = 0
+    for name, version in files.items():
+        size = version.size if version.size <= SMALL_BYTES_MAX else 0
+        if len(batch) == SCRIPT_BATCH_MAX or batch_bytes + size > PIECE_BYTES_MAX:
+            yield batch
+            batch, batch_bytes = {}, 0
+        batch[name] = version
+        batch_bytes += size
+    if batch:
+        yield batch
+
+
+async def _read_small(link: ScriptLink, batch: Mapping[str, FileVersion]) -> dict[str, bytes]:
+    """Return those small files that one request gives in their listed versions."""
+    names = tuple(name for name, version in batch.items() if version.size <= SMALL_BYTES_MAX)
+    try:
+        contents = (await link.ask("read-many", paths=names)).contents if names else ()
+    except HostRefused:
+        return {}
+    # A running script may have appended to a file since it was listed.
+    listed = ((name, data[: batch[name].size]) for name, data in zip(names, contents, strict=False))
+    return {name: data for name, data in listed if version_of(data) == batch[name].digest}
+
+
 async def _download(link: ScriptLink, name: str, version: FileVersion, path: Path) -> bool:
     """Continue or begin a file's download. Return False if the host does not give that version."""
-    path.parent.mkdir(exist_ok=True)
     end = time.monotonic() + FILE_SECONDS + version.size / BYTES_PER_SECOND_MIN
     with path.open("ab") as file:
         is_continued = file.tell() > 0

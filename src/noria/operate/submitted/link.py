@@ -63,9 +63,11 @@ class ScriptLink:
         """Return the script's state, or None if the host says that it has no such script."""
         return (await self.ask("state")).state
 
-    async def ask(self, action: ScriptAction, path: str = "", offset: int = 0) -> ScriptAnswer:
+    async def ask(
+        self, action: ScriptAction, path: str = "", offset: int = 0, paths: tuple[str, ...] = ()
+    ) -> ScriptAnswer:
         """Send one request, and repeat it while the host is busy."""
-        request = AskScript(self._signature, self._record.name, action, path, offset)
+        request = AskScript(self._signature, self._record.name, action, path, offset, paths)
         is_quick = action in ("state", "stop")
         end = time.monotonic() + (STATE_SECONDS if is_quick else BUSY_SECONDS)
         while True:

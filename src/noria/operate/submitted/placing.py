@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -17,7 +18,7 @@ import msgspec
 from noria.client.files.delivery.backups import chunks_of, digest_of
 from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.inputs.snapshot import steps_of
-from noria.client.files.output import DiskRoom, Streamed
+from noria.client.files.output import DiskRoom, Streamed, saved_names
 from noria.client.files.report import FileReport, FolderChanges
 from noria.jail.driver.terms import ScriptRecord
 from noria.market.messages import ScriptState
@@ -157,7 +158,7 @@ class ProjectWriter:
         room = DiskRoom()
         room.abandon()
         self._writer = PlaceWriter(self._places, room)
-        self._folders: set[Path] = set()
+        self._folders: set[tuple[Path, str]] = set()
         self._explained: set[tuple[str, bool]] = set()
         """Each folder in which something has stayed (True) or gone. The same fate of its own is not named."""
         self._before = found.before_folder = folder_of(record.name) / BEFORE
@@ -166,17 +167,38 @@ class ProjectWriter:
     def close(self) -> None:
         """Let the new names survive a power cut."""
         self._writer.close(names_removals=False)
-        for folder in filter(Path.is_dir, self._folders):
+        folders = {root / each for root, name in self._folders for each in (name, *Path(name).parents)}
+        for folder in filter(Path.is_dir, folders):
             sync_folder(folder)
 
     def has(self, name: str, version: FileVersion) -> bool:
         """Return whether the project has a version already, as after an interrupted collection."""
+        # Most files are new, and one lookup costs far less than the checks of their names.
+        if not any(os.path.lexists(f"{self._places.base}/{each}") for each in saved_names([name]).values()):
+            return False
         saved = self._saved_name(name)
         if not saved or digest_of(self._places.path(saved)) != version.digest:
             return False
         self._set_bit(name, saved, version)
         self._note(name, version.digest, self._places.base, saved)
         return True
+
+    def add_new(self, versions: Mapping[str, FileVersion], contents: Mapping[str, bytes]) -> list[str]:
+        """Write the checked `contents` that need no decision of `put`, and return the other files."""
+        others = dict(versions)
+        for _, names in groupby(contents, os.path.dirname):
+            plain = {
+                name: contents[name] for name, saved in self._places.saved(names).items() if saved == name
+            }
+            # One accepted name shows that no link or file is in the way of their common folder.
+            if not any(map(self._saved_name, plain)):
+                continue
+            for name in self._writer.add_new(plain):
+                version = others.pop(name)
+                self._set_bit(name, name, version)
+                self._note(name, version.digest, self._places.base, name)
+                self._found.written.append(name)
+        return list(others)
 
     def put(self, name: str, version: FileVersion, source: Path) -> None:
         """Write a checked file in its place, beside the user's edit, or outside the project."""
@@ -352,7 +374,7 @@ class ProjectWriter:
             source.replace(self._found.aside_folder / source.name)
 
     def _note(self, name: str, digest: str, root: Path, saved: str) -> None:
-        self._folders.update(root / folder for folder in Path(saved).parents)
+        self._folders.add((root, os.path.dirname(saved.rstrip("/"))))  # noqa: PTH120
         self._ledger.collected[name] = digest
 
 

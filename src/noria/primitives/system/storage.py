@@ -31,6 +31,12 @@ def sync_descriptor(descriptor: int) -> None:
                 raise
 
 
+def begin_sync(descriptor: int) -> None:
+    """Let the disk begin to write a file. Many later `sync_descriptor` then share one wait for it."""
+    if sys.platform == "linux":
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def allocate(descriptor: int, size_bytes: int) -> None:
     """Take space on the disk for an empty file, or raise `OSError`."""
     if sys.platform == "linux":
