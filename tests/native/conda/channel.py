@@ -109,7 +109,7 @@ class Channel:
         index = {"name": name, "version": version, "build": "0", "build_number": 0, "subdir": subdir}
         index |= {"depends": list(depends)} | ({"noarch": "generic"} if subdir == NOARCH else {}) | fields
         data = archive_of(index, files, links or {})
-        file = f"{name}-{version}-0.tar.bz2"
+        file = f"{name}-{version}-{index['build']}.tar.bz2"
         (self.folder / subdir / file).write_bytes(data)
         sha256 = hashlib.sha256(data).hexdigest()
         md5 = hashlib.md5(data).hexdigest()

@@ -1,5 +1,6 @@
 """A ``pip:`` section becomes wheels in the lock, and the set-up jail installs them."""
 
+import base64
 import hashlib
 import platform
 import stat
@@ -118,11 +119,69 @@ def test_a_package_without_a_wheel_is_refused_or_left_out_of_a_pin_file(forge, p
     lines = add_python(forge)
     publish("tool", "1.0", ["absent"])
     (tmp_path / "index/source-1.0.tar.gz").touch()
-    with pytest.raises(InvalidOption, match=r"(?s)without a wheel among conda's.*source"):
+    with pytest.raises(InvalidOption, match=r"(?s)without a wheel among conda's.*line 4 \(source\)"):
         lock_of(with_pip("source"))
     urls = "".join(f"{forge.url}{line.removeprefix(forge.name)}\n" for line in lines)
     Path("pin.txt").write_text(f"@EXPLICIT\n{urls}# noria-pip: source==1.0\n# noria-pip: tool==1.0\n")
     assert wheels_in(lock_of("pin.txt")) == ["tool-1.0"]
+
+
+def test_a_hash_must_be_that_of_the_wheel(forge, publish, tmp_path):
+    add_python(forge)
+    publish("tool", "1.0")
+    line = line_of(tmp_path / "index/tool-1.0-py3-none-any.whl")
+    wrong = f"# Compiled\ntool==1.0 \\\n  --hash=sha256:{'0' * 64}"
+    Path("needs.txt").write_text(f"{wrong} \\\n  --hash=sha256:{line[-64:]}\n")
+    assert line in lock_of(with_pip("-r needs.txt"))
+    Path("needs.txt").write_text(wrong)
+    with pytest.raises(InvalidOption, match=r"in line 2 of needs\.txt, but no wheel .* hashes"):
+        lock_of("env.yml")
+
+
+def test_constraints_apply_and_a_conflict_names_its_lines(forge, publish):
+    add_python(forge)
+    publish("tool", "1.0", ["base"])
+    publish("tool", "2.0", ["base>=2"])
+    publish("base", "1.0")
+    publish("base", "2.0")
+    Path("pins.txt").write_text("base<2\nabsent==1\n")
+    assert wheels_in(lock_of(with_pip("-c pins.txt", "tool"))) == ["base-1.0", "tool-1.0"]
+    pins = "tool==2.0", "base==1.0"
+    with pytest.raises(InvalidOption, match=r"See line 4 \(tool\), line 5 \(base\)"):
+        lock_of(with_pip(*pins))
+
+
+def test_a_private_index_keeps_its_names_and_its_password(forge, publish, tmp_path, monkeypatch, capsys):
+    add_python(forge)
+    with Channel(tmp_path / "a", "public") as public, Channel(tmp_path / "b", "lab") as lab:
+        for server, name, version in (lab, "tool", "1.0"), (public, "tool", "9.0"), (public, "base", "1.0"):
+            publish(name, version, ["base"] * (name == "tool"))
+            (server.folder / name).mkdir()
+            [wheel] = (tmp_path / "index").iterdir()
+            link = line_of(wheel.rename(server.folder / name / wheel.name))[4:].replace("#", "#sha256=")
+            (server.folder / name / "index.html").write_text(f'<a href="{link}">a</a>')
+        monkeypatch.delenv("PIP_NO_INDEX")
+        monkeypatch.setenv("PIP_INDEX_URL", public.url)
+        monkeypatch.setenv("TOKEN", "secret")
+        logins = set()
+        lab.on_request = lambda request: logins.add(request.headers["Authorization"])
+        file = with_pip(f"--extra-index-url {lab.url.replace('//', '//ann:${TOKEN}@')}", "tool")
+        assert wheels_in(lock_of(file)) == ["base-1.0", "tool-1.0"]
+    assert f"Basic {base64.b64encode(b'ann:secret').decode()}" in logins
+    assert "secret" not in Path(f"env.yml.{SUBDIR}.lock").read_text() + capsys.readouterr().err
+
+
+def test_wheels_fit_a_free_threaded_python_and_a_chosen_glibc(forge, publish, tmp_path, monkeypatch):
+    forge.add("python", "3.13.1", build="h0_0_cp313t")
+    forge.add("pip", depends=["python"])
+    publish("fast", "1.0")
+    [plain] = (tmp_path / "index").iterdir()
+    for abi, glibc in ("cp313", 34), ("cp313t", 28), ("cp313t", 34), ("cp313t", 39):
+        file = f"fast-1.0-cp313-{abi}-manylinux_2_{glibc}_{platform.machine()}.whl"
+        plain.with_name(file).write_bytes(plain.read_bytes())
+    plain.unlink()
+    monkeypatch.setenv("CONDA_OVERRIDE_GLIBC", "2.35")
+    assert "cp313t-manylinux_2_34" in lock_of(with_pip("fast"))[-1]
 
 
 def test_an_older_wheel_is_not_taken_silently(forge, publish, tmp_path, capsys):

@@ -11,7 +11,7 @@ from packaging.requirements import Requirement
 from noria.native.conda import lock_of
 from noria.native.conda.channel_names import ChannelNames
 from noria.native.conda.lock_files import TITLE, parse_lock
-from noria.native.conda.pip_section import requirements_of
+from noria.native.conda.pip_section import PipSection
 from noria.native.conda.recipes import CondaRecipe, RecipeError, read_text, recipe_of_text
 from noria.native.conda.solving import stated_lock
 from noria.primitives.errors import InvalidOption
@@ -62,6 +62,26 @@ def test_an_exported_file_reads_alike_from_any_editor(tmp_path, encoding, end):
     assert "gcc" not in recipe_of_text(EXPORTED, "linux-aarch64").specs
 
 
+@pytest.mark.parametrize(
+    ("selector", "is_kept"),
+    [
+        ("(osx or win)", False),
+        ("not (osx or win)", True),
+        ("linux and (aarch64 or not (x86))", False),
+        ("(win or linux) and x86", True),
+        ("win (see above)", True),
+    ],
+)
+def test_a_selector_may_have_parentheses(selector, is_kept):
+    assert ("b" in recipe_of_text(f"dependencies:\n- a\n- b  # [{selector}]\n", "linux-64").specs) == is_kept
+
+
+def test_extras_are_ignored_as_in_conda():
+    recipe = recipe_of_text("dependencies:\n- pandas[performance]>=2\n- a[build=x]\n", "linux-64")
+    assert recipe.specs == ("pandas>=2", "a[build=x]")
+    assert "extras of pandas[performance]>=2 in line 2" in recipe.notes[0]
+
+
 BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(60))
 
 
@@ -82,22 +102,20 @@ BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for 
         *(
             (f"dependencies:\n  - pip:\n    - {line}\n", words)
             for words, lines in {
-                "no URL, repository": (
-                    "-e .",
-                    "./a",
-                    "a.whl",
-                    "git+https://a.test/a",
-                    "a @ https://a.test/a",
+                "in line 3: remove the option": (
+                    "--no-index",
+                    "-f wheels",
+                    "a==1 --hash=md5:00",
+                    "-r http://a",
                 ),
-                "owners' index": ("--extra-index-url https://a.test", "-f wheels", "--no-index"),
-                "only -r applies": ("--pre", "a==1 --hash=sha256:00", "-c pins.txt"),
+                "in line 3: miners install no URL": ("-e .", "./a", "a.whl", "git+https://a.test/a"),
                 "such as .tabulate==": ("numpy=1.26", "a b"),
-                "includes 'absent.txt'": ("-r absent.txt",),
+                "includes 'absent.txt' for pip in line 3": ("-r absent.txt", "-c absent.txt"),
             }.items()
             for line in lines
         ),
         ("dependencies:\n  - python: 3.11\n", "`python:` in line 2"),
-        ("dependencies: [a]\nvariables: {PATH: /x}\n", "sets PATH"),
+        ("dependencies: [a]\nvariables: {PATH: /x}\n", "sets PATH in line 2"),
         ("dependencies: [a]\nvariables: [A=1]\n", "NAME: value"),
         ("dependencies: [a]\nchannels: [" + "c," * 17 + "]", "more than 16 channels"),
         ("dependencies: [" + ",".join(f"p{n}" for n in range(769)) + "]", "more than 768 packages"),
@@ -174,7 +192,7 @@ def test_any_line_for_pip_gives_plain_requirements_or_a_named_error(tmp_path_fac
     folder = tmp_path_factory.getbasetemp()
     (folder / "own.txt").write_text(text)
     with suppress(RecipeError):
-        requirements, _ = requirements_of([text, "-r own.txt"], folder)
+        requirements = PipSection.of(CondaRecipe((), pip=(text, "-r own.txt")), folder).requirements
         assert not any(Requirement(line).url or line.startswith("-") for line in requirements)
 
 

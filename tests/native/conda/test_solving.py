@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import json
 import os
 import signal
 import subprocess
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from noria.native.conda import CondaLocks, lock_of, solving, source_of
-from noria.native.conda.lock_files import write_lock
+from noria.native.conda.lock_files import TITLE, LockedEnvironment, write_lock
 from noria.primitives.errors import InvalidOption
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.conda.channel import SUBDIR, Channel
@@ -160,6 +161,86 @@ def test_a_silent_channel_ends_at_the_time_limit_or_with_ctrl_c(forge, monkeypat
         over.set()
     assert is_interrupted or "not solved within 1 s" in str(raised.value)
     assert (tools[0].wait(10), LOCK.exists()) == (-signal.SIGKILL, False)
+
+
+def names_in(lock):
+    return [line.partition("#")[0].rpartition("/")[2].removesuffix(".tar.bz2") for line in lock]
+
+
+def test_an_export_keeps_every_version_that_it_can_and_names_the_others(forge, capsys):
+    forge.add("pip")
+    forge.add("ca-certificates", "2025.1")
+    for version in "1.1", "3.0":
+        forge.add("ssl", version, depends=["ca-certificates"])
+    forge.add("python", "3.9.2", depends=["ssl >=3"])
+    forge.add("python", "3.10.0", depends=["ssl"])
+    for version in "1.2.3", "1.2.4":
+        forge.add("stats", version, depends=["python"])
+    pins = "ca-certificates=2020.1=h_0", "ssl=1.1=h_0", "python=3.9.1=h_0", "vc=14=h_0"
+    lock = lock_of(write_environment(*pins, "stats=1.2.3=py_0", channels="defaults"))
+    assert names_in(lock)[2:] == ["python-3.9.2-0", "ssl-3.0-0", "stats-1.2.3-0"]
+    told = capsys.readouterr().err
+    assert "ca-certificates 2020.1 to 2025.1, ssl 1.1 to 3.0, python 3.9.1 to 3.9.2" in told
+    assert "leaves out vc" in told
+    with pytest.raises(InvalidOption, match=r"See line 7 \(stats\)"):
+        lock_of(write_environment(*pins, "stats=1.1.0=py_0", channels="defaults"))
+
+
+def test_a_file_by_hand_loses_only_the_builds_of_defaults(forge):
+    line = forge.add("a", "1.2.3")
+    assert lock_of(write_environment("a=1.2.3=h_0", channels="defaults")) == (line,)
+    for pin, channels in ("a=1.2.2=h_0", "defaults"), ("a=1.2.3=h_0", "conda-forge"):
+        with pytest.raises(InvalidOption, match="See line 3"):
+            lock_of(write_environment(pin, channels=channels))
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new"), [("CUDA", "12.4", "13.0"), ("GLIBC", "2.17", "2.34"), ("CUDA_ARCH", "7.0", "9.0")]
+)
+def test_a_lock_follows_a_chosen_system_and_outlasts_the_choice(forge, monkeypatch, name, old, new):
+    lines = {each: forge.add("a", each, depends=[f"__{name.lower()} >={each}"]) for each in (old, new)}
+    file = write_environment("a")
+    for version in old, new:
+        monkeypatch.setenv(f"CONDA_OVERRIDE_{name}", version)
+        assert lock_of(file, has_gpus=True) == (lines[version],)
+    monkeypatch.delenv(f"CONDA_OVERRIDE_{name}")
+    assert lock_of(file, has_gpus=True) == (lines[new],)
+
+
+def test_a_lock_of_an_earlier_release_stays(forge, monkeypatch):
+    line = f"conda-forge/{SUBDIR}/a-1-0.conda#{'0' * 64}"
+    digest = hashlib.sha256(json.dumps([[line], []]).encode()).hexdigest()
+    recipe = hashlib.sha256(json.dumps([["a", "pip"], ["conda-forge"], "b>=1"]).encode()).hexdigest()
+    origin = {"text": "", "recipe": recipe, "digest": digest, "variables": [], "included": []}
+    LOCK.write_text(f"{TITLE}\n# {json.dumps(origin)}\n{line}\n")
+    monkeypatch.setenv("CONDA_OVERRIDE_GLIBC", "2.34")
+    assert lock_of(write_environment("a", "pip: [b >= 1]")) == (line,)
+    assert LockedEnvironment((line,)).digest == digest
+
+
+def test_a_channel_may_keep_its_archives_elsewhere(forge):
+    line = forge.add("a")
+    listing = json.loads((index := forge.folder / SUBDIR / "repodata.json").read_text())
+    listing["info"]["base_url"] = f"{forge.url}-files/flat/"
+    index.write_text(json.dumps(listing | {"repodata_version": 2}))
+    assert lock_of(["a"]) == (line,)
+
+
+def test_a_lock_of_pixi_gives_its_own_files(forge, monkeypatch):
+    line = forge.add("python", "3.12.1")
+    archive, sha256 = line.replace(forge.name, forge.url, 1).split("#")
+    wheel = f"{forge.url}/b-1.0-py3-none-any.whl"
+    Path("pixi.lock").write_text(
+        f"version: 6\nenvironments:\n  default:\n    channels:\n    - url: {forge.url}/\n    packages:\n"
+        f"      {SUBDIR}:\n      - conda: {archive}\n      - pypi: {wheel}\npackages:\n"
+        f"- conda: {archive}\n  sha256: {sha256}\n"
+        f"- pypi: {wheel}\n  name: b\n  version: '1.0'\n  sha256: {'ab' * 32}\n{'#' * (300 << 10)}\n"
+    )
+    assert lock_of("pixi.lock") == (line, f"pip/b-1.0-py3-none-any.whl#{'ab' * 32}")
+    assert not forge.requests
+    monkeypatch.setenv("CONDA_SUBDIR", "linux-aarch64" if SUBDIR == "linux-64" else "linux-64")
+    with pytest.raises(InvalidOption, match="pixi workspace platform add"):
+        lock_of("pixi.lock")
 
 
 def test_the_command_locks_files_for_other_machines(forge):

@@ -32,7 +32,7 @@ class ChannelNames:
         mention = mention.rstrip("/")
         return bool(_DEFAULTS.fullmatch(mention)) and mention not in (*self._urls, *self._urls.values())
 
-    def name_of(self, mention: str) -> str:
+    def name_of(self, mention: str, place: str = "") -> str:
         """Return the name in a lock of a channel that a file mentions by its name or URL."""
         mention = mention.rstrip("/")
         url = mention if "://" in mention else public_url(mention)
@@ -44,8 +44,9 @@ class ChannelNames:
         name = re.sub(r"\Ahttps?://conda\.anaconda\.org/", "", url)
         if not re.fullmatch(CHANNEL, name):
             raise RecipeError(
-                f"uses the channel {shown(mention)}, but miners know channels only by plain names: set "
-                f"{CHANNELS_VARIABLE}=NAME=URL here, and ask their owners for --native-conda NAME=URL"
+                f"uses the channel {shown(mention)}{place and f' in {place}'}, but miners know channels only "
+                f"by plain names: set {CHANNELS_VARIABLE}=NAME=URL here, and ask their owners for "
+                "--native-conda NAME=URL"
             )
         return name
 

@@ -37,7 +37,8 @@ class LockedEnvironment:
 class LockOrigin(msgspec.Struct, frozen=True):
     """The hashes of a file's text, of its `CondaRecipe`, and of the `LockedEnvironment` that they gave.
 
-    An equal text with equal `included` files needs no parser, which a submitted script may lack.
+    An equal text with equal `included` files needs no parser, which a submitted script may lack. `system`
+    has the `SolveTarget.versions`, unless the lock is from release 0.8.0 or an earlier one.
     """
 
     text: str
@@ -45,6 +46,7 @@ class LockOrigin(msgspec.Struct, frozen=True):
     digest: str
     variables: tuple[tuple[str, str], ...] = ()
     included: IncludedFiles = ()
+    system: dict[str, str] = {}
 
 
 def parse_lock(text: str) -> tuple[LockOrigin, LockedEnvironment]:

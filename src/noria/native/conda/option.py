@@ -22,7 +22,7 @@ from noria.native.conda.lock_files import (
     read_lock,
     write_lock,
 )
-from noria.native.conda.pip_section import are_unchanged, requirements_of
+from noria.native.conda.pip_section import PipSection, are_unchanged
 from noria.native.conda.recipes import (
     CondaRecipe,
     RecipeError,
@@ -136,9 +136,10 @@ class CondaLocks:
         try:
             if isinstance(source, CondaFile):
                 return self._of_file(source, target)
-            environment = self._kept(source.digest, target)
-            environment = environment or LockedEnvironment(solve(source, target, "conda"))
-            self._keep(source.digest, target, environment)
+            if (kept := self._kept(source.digest, target)) is not None:
+                return kept[1]
+            environment = solve(source, target, "conda", PipSection(Path()))
+            self._keep(source.digest, target, environment, target.versions)
         except RecipeError as error:
             raise error.about(subject) from None
         return environment
@@ -149,8 +150,12 @@ class CondaLocks:
         text_digest = hashlib.sha256(file.text.encode()).hexdigest()
         origin, stored = read_lock(place) or (None, LockedEnvironment())
         folder = file.path.parent
-        if origin is not None and origin.text == text_digest and are_unchanged(origin.included, folder):
-            self._keep(USED + origin.recipe, target, stored)
+        is_for_target = origin is not None and not target.rejects(origin.system)
+        if origin is not None and not origin.system and target.overrides:
+            tell(f"{shown} does not say for which CUDA and glibc it is: delete it to solve for yours")
+        is_unedited = origin is not None and origin.text == text_digest
+        if origin is not None and is_for_target and is_unedited and are_unchanged(origin.included, folder):
+            self._keep(USED + origin.recipe, target, stored, origin.system)
             return stored
         try:
             recipe = recipe_of_text(file.text, target.subdir)
@@ -158,12 +163,14 @@ class CondaLocks:
             # A script's jail usually lacks PyYAML, and installing that would not help.
             refuse_in_script(target)
             raise
-        requirements, included = requirements_of(recipe.pip, folder)
-        recipe = replace(recipe, pip=requirements)
+        section = PipSection.of(recipe, folder)
+        recipe = replace(recipe, pip=tuple(dict.fromkeys(section.decisive)))
         if lock := stated_lock(recipe):
             return LockedEnvironment(lock)
         is_current = origin is not None and origin.recipe == recipe.digest
-        earlier = stored if is_current else self._kept(recipe.digest, target)
+        earlier = (
+            (origin, stored) if origin and is_current and is_for_target else self._kept(recipe.digest, target)
+        )
         if earlier is None and origin is not None:
             # A change has been undone. A deleted lock, in contrast, asks for newer packages.
             earlier = self._kept(USED + recipe.digest, target)
@@ -172,34 +179,43 @@ class CondaLocks:
         for note in recipe.notes:
             tell(f"{file.name}: {note}")
         if earlier is None and origin is not None:
-            tell(f"{file.name} has changed since its lock was made")
-        lock = solve(recipe, target, file.name) if earlier is None else earlier.lock
-        environment = LockedEnvironment(lock, recipe.variables)
-        origin = LockOrigin(text_digest, recipe.digest, environment.digest, recipe.variables, included)
-        self._keep(USED + recipe.digest, target, environment)
+            cause = "has a lock for another CUDA or glibc than you have chosen"
+            tell(f"{file.name} {cause if is_current else 'has changed since its lock was made'}")
+        solved = solve(recipe, target, file.name, section) if earlier is None else earlier[1]
+        system = target.versions if earlier is None else earlier[0].system
+        environment = replace(solved, variables=recipe.variables)
+        included = tuple(section.included)
+        origin = LockOrigin(
+            text_digest, recipe.digest, environment.digest, recipe.variables, included, system
+        )
+        self._keep(USED + recipe.digest, target, environment, system)
         try:
             write_lock(place, origin, environment)
         except OSError as error:
-            self._keep(recipe.digest, target, LockedEnvironment(lock))
+            self._keep(recipe.digest, target, replace(solved, variables=()), system)
             outcome = f"cannot write {shown} ({error.strerror}), so other runs may get other versions"
         else:
-            outcome = f"locked {len(lock):,} {'package' if len(lock) == 1 else 'packages'} in {shown}"
+            count = len(solved.lock)
+            outcome = f"locked {count:,} {'package' if count == 1 else 'packages'} in {shown}"
         if earlier is None:
             tell(f"{file.name}: {outcome}")
         return environment
 
-    def _kept(self, name: str, target: SolveTarget) -> LockedEnvironment | None:
+    def _kept(self, name: str, target: SolveTarget) -> tuple[LockOrigin, LockedEnvironment] | None:
         found = None if self._folder is None else read_lock(lock_path(self._folder / name, target))
-        return None if found is None else found[1]
+        return None if found is None or target.rejects(found[0].system) else found
 
-    def _keep(self, name: str, target: SolveTarget, environment: LockedEnvironment) -> None:
+    def _keep(
+        self, name: str, target: SolveTarget, environment: LockedEnvironment, system: dict[str, str]
+    ) -> None:
         if self._folder is None:
             return
         # The resume folder reports a full or read-only disk itself, and a lost lock is noticed by its hash.
         with suppress(OSError):
             self._folder.parent.mkdir(0o700, parents=True, exist_ok=True)
             self._folder.mkdir(exist_ok=True)
-            origin = LockOrigin("", name.removeprefix(USED), environment.digest, environment.variables)
+            recipe = name.removeprefix(USED)
+            origin = LockOrigin("", recipe, environment.digest, environment.variables, system=system)
             write_lock(lock_path(self._folder / name, target), origin, environment)
 
 

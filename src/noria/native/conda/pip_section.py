@@ -1,4 +1,4 @@
-"""Read the lines of a ``pip:`` section, and the files that they include, as plain requirements.
+"""Read the lines of a ``pip:`` section, and the files that they include.
 
 See https://pip.pypa.io/en/stable/reference/requirements-file-format/.
 """
@@ -6,52 +6,135 @@ See https://pip.pypa.io/en/stable/reference/requirements-file-format/.
 from __future__ import annotations
 
 import hashlib
+import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeAlias
 
 from packaging.requirements import InvalidRequirement, Requirement
 
 from noria.jail.conda.locks import LOCK_LINES_MAX
-from noria.native.conda.channel_names import shown
-from noria.native.conda.recipes import RecipeError, read_text
+from noria.native.conda.channel_names import shown, without_secrets
+from noria.native.conda.recipes import CondaRecipe, RecipeError, read_text
+from noria.work.distributions import normalised
 
 IncludedFiles: TypeAlias = tuple[tuple[str, str], ...]
 """The path of each file of ``-r``, from the environment's folder, and the hash of its text."""
 FILES_MAX: Final = 32
 """Also ends a file that includes itself."""
-_INCLUDE: Final = re.compile(r"""(?:-r\s*|--requirement[\s=]+)["']?(?:file:(?!//))?(.+?)["']?""")
-_INDEX: Final = re.compile(r"-[if]|--(index-url|extra-index-url|find-links|no-index|trusted-host)")
+_INCLUDE: Final = re.compile(
+    r"""(?:-([rc])\s*|--(r)equirement[\s=]+|--(c)onstraint[\s=]+)["']?(?:file:(?!//))?(.+?)["']?"""
+)
+_INDEX: Final = re.compile(r"(-[if]|--index-url|--extra-index-url|--find-links)[\s=]*(https?://\S+)")
+_IDLE: Final = re.compile(
+    r"--(prefer-binary|require-hashes|upgrade|no-cache-dir|(only-binary|trusted-host)[\s=]+\S+)"
+)
+"""Options that change no choice here. Only pip's settings can switch off the check of a certificate."""
+_HASH: Final = re.compile(r"\s+--hash[\s=]+sha256:([0-9a-f]{64})\b")
 _ARCHIVE: Final = re.compile(r".*\.(whl|zip|tar|tgz|tar\.(gz|bz2|xz))", re.IGNORECASE)
 """Such a word is a valid name too, but pip takes it for a file."""
 
 
 class DirectRequirement(RecipeError):
-    """A line names a URL, a repository or a local path."""
+    """A line names a URL, a repository or a local path that gives no package for miners."""
 
 
-def requirements_of(
-    lines: Iterable[str], folder: Path, direct: list[str] | None = None
-) -> tuple[tuple[str, ...], IncludedFiles]:
-    """Return the requirements of a section in a file in `folder`, or raise `RecipeError`.
+@dataclass(slots=True, repr=False)
+class PipSection:
+    """What the section of a file in `folder` asks for. The methods raise `RecipeError`.
 
-    If there is a list `direct`, it gets the lines that would raise `DirectRequirement`.
+    Attributes
+    ----------
+    indexes
+        The option and the URL of each line that names an index.
+    sources
+        For each line with a URL, a repository or a local path, the start of a sentence on it.
+    hashes, places
+        The SHA-256 hashes that a package's file may have, and the line that names the package.
+    decisive
+        All lines in a normal form, without their passwords.
     """
-    included: list[tuple[str, str]] = []
-    found = []
-    for line in _expanded(lines, folder, Path(), included):
+
+    folder: Path
+    requirements: list[str] = field(default_factory=list)
+    constraints: list[str] = field(default_factory=list)
+    sources: list[str] = field(default_factory=list)
+    indexes: list[tuple[str, str]] = field(default_factory=list)
+    allows_prereleases: bool = False
+    hashes: dict[str, set[str]] = field(default_factory=dict)
+    places: dict[str, str] = field(default_factory=dict)
+    decisive: list[str] = field(default_factory=list)
+    included: list[tuple[str, str]] = field(default_factory=list)
+
+    @classmethod
+    def of(cls, recipe: CondaRecipe, folder: Path) -> PipSection:
+        """Read a recipe's section."""
+        section = cls(folder)
+        section.read(((line, recipe.places.get(line, "a line")) for line in recipe.pip), Path())
+        if len(set(section.requirements)) > LOCK_LINES_MAX:
+            raise RecipeError(f"has more than {LOCK_LINES_MAX} packages for pip: divide it between the calls")
+        return section
+
+    def read(self, lines: Iterable[tuple[str, str]], within: Path, *, is_constraint: bool = False) -> None:
+        """Take lines with their places, from a file that lies in the subfolder `within`."""
+        for text, place in lines:
+            line = re.sub(r"(^|\s)#.*", "", text).strip()
+            if (found := _INCLUDE.fullmatch(line)) and "://" not in line:
+                self._include(
+                    within / found[4], place, is_constraint=is_constraint or "c" in found.groups()[:3]
+                )
+            elif line and not _IDLE.fullmatch(line):
+                self._take(line, place, is_constraint=is_constraint)
+
+    def _include(self, name: Path, place: str, *, is_constraint: bool) -> None:
+        if len(self.included) >= FILES_MAX:
+            raise RecipeError(f"includes more than {FILES_MAX} files with -r, or one in itself: join them")
         try:
-            found.append(_requirement(line))
-        except DirectRequirement:
-            if direct is None:
-                raise
-            direct.append(line)
-    requirements = tuple(dict.fromkeys(found))
-    if len(requirements) > LOCK_LINES_MAX:
-        raise RecipeError(f"has more than {LOCK_LINES_MAX} packages for pip: divide it between the calls")
-    return requirements, tuple(included)
+            text = read_text(self.folder / name)
+        except RecipeError as error:
+            raise RecipeError(
+                f"includes {str(name)!r:.120} for pip in {place}, but it is unreadable or too large: correct "
+                "the path, which starts at the including file"
+            ) from error
+        self.included.append((str(name), _digest(text)))
+        lines = []
+        number = 1
+        # A comment does not continue.
+        for line in re.split(r"(?<!\\)\n", re.sub(r"(?m)^[ \t]*#.*", "", text)):
+            lines.append((line.replace("\\\n", ""), f"line {number} of {name}"))
+            number += 1 + line.count("\n")
+        self.read(lines, name.parent, is_constraint=is_constraint)
+
+    def _take(self, line: str, place: str, *, is_constraint: bool) -> None:
+        subject = f"has {shown(line)} for pip in {place}"
+        requirement = _parsed(_HASH.sub("", line))
+        if requirement is not None and not requirement.url and not _ARCHIVE.fullmatch(requirement.name):
+            (self.constraints if is_constraint else self.requirements).append(str(requirement))
+            name = normalised(requirement.name)
+            self.places.setdefault(name, place)
+            if hashes := sorted(_HASH.findall(line)):
+                self.hashes.setdefault(name, set()).update(hashes)
+            self.decisive.append(" ".join([*["-c"] * is_constraint, str(requirement), *hashes]))
+            return
+        self.decisive.append(without_secrets(line))
+        # As in pip, a variable keeps a password out of the file.
+        line = re.sub(r"\$\{([A-Z0-9_]+)\}", lambda found: os.environ.get(found[1], found[0]), line)
+        if index := _INDEX.fullmatch(line):
+            self.indexes.append((index[1], index[2]))
+        elif line == "--pre":
+            self.allows_prereleases = True
+        elif requirement or re.match(r"-e|--editable|[.~]|[^-].*[/\\]", line):
+            self.sources.append(subject)
+        elif re.search(r"(^|\s)-", line):
+            raise RecipeError(
+                f"{subject}: remove the option. Only -r and -c with a file, an index with a URL, "
+                "--pre and --hash=sha256 apply"
+            )
+        else:
+            raise RecipeError(f'{subject}: write a requirement such as "tabulate==0.9.0"')
 
 
 def are_unchanged(included: IncludedFiles, folder: Path) -> bool:
@@ -66,50 +149,8 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
-def _expanded(
-    lines: Iterable[str], folder: Path, within: Path, included: list[tuple[str, str]]
-) -> Iterator[str]:
-    """Yield the lines of a file that lies in the subfolder `within`."""
-    for line in filter(None, (re.sub(r"(^|\s)#.*", "", each).strip() for each in lines)):
-        found = _INCLUDE.fullmatch(line)
-        if found is None or "://" in line:
-            yield line
-            continue
-        if len(included) >= FILES_MAX:
-            raise RecipeError(f"includes more than {FILES_MAX} files with -r, or one in itself: join them")
-        name = within / found[1]
-        try:
-            text = read_text(folder / name)
-        except RecipeError as error:
-            raise RecipeError(
-                f"includes {str(name)!r:.120} for pip, but it is unreadable or too large: correct the "
-                "path, which starts at the including file"
-            ) from error
-        included.append((str(name), _digest(text)))
-        # A comment does not continue.
-        joined = re.sub(r"(?m)^\s*#.*", "", text).replace("\\\n", "")
-        yield from _expanded(joined.split("\n"), folder, name.parent, included)
-
-
-def _requirement(line: str) -> str:
-    requirement = None
+def _parsed(line: str) -> Requirement | None:
     if re.fullmatch(r"[\t -~]{1,1000}", line):
         with suppress(InvalidRequirement, RecursionError, SyntaxError, ValueError):
-            requirement = Requirement(line)
-    if requirement is not None and not requirement.url and not _ARCHIVE.fullmatch(requirement.name):
-        return str(requirement)
-    if _INDEX.match(line):
-        remedy = "miners use their owners' index, so remove the line, and choose yours in pip's settings"
-    elif re.search(r"(^|\s)-", line) and not line.startswith(("-e", "--editable", "-r", "--requirement")):
-        remedy = "remove the option, since only -r applies; the lock has exact versions and hashes"
-    elif requirement is not None or re.search(r"^[-.~]|[/\\]", line):
-        remedy = (
-            "miners install no URL, repository or local path, so name a release from the index or from "
-            "conda, or send the code with the call's files"
-        )
-        # A file from a URL could choose another index.
-        if not _INCLUDE.fullmatch(line):
-            raise DirectRequirement(f"has {shown(line)} for pip: {remedy}")
-    else:
-        remedy = 'write a requirement such as "tabulate==0.9.0"'
-    raise RecipeError(f"has {shown(line)} for pip: {remedy}")
+            return Requirement(line)
+    return None

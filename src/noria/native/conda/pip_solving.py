@@ -12,7 +12,9 @@ import json
 import re
 import sys
 import tomllib
-from collections.abc import Mapping, Sequence
+import venv
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -30,21 +32,22 @@ from noria.jail.conda.channels import INSTALL_EXTRA
 from noria.jail.conda.locks import SUBDIRS, WHEEL_LINE, WHEELS, CondaArchive
 from noria.jail.packages.index import pip_settings
 from noria.native.conda.channel_names import without_secrets
-from noria.native.conda.recipes import RecipeError
+from noria.native.conda.pip_section import PipSection
+from noria.native.conda.recipes import RecipeError, lines_to_change
 from noria.native.conda.solver_process import PROBLEM_CHARACTERS_MAX, SolverClock
+from noria.native.dependencies.private_indexes import has_private
 from noria.primitives.voice import tell
 from noria.work.distributions import normalised, parse
 
-GLIBC_MINOR: Final = 28
+UV_GLIBCS: Final = (17, 28, *range(31, 41))
+"""The minor versions of glibc for which uv can solve."""
 _OLD_TAGS: Final = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
-_PYTHON: Final = re.compile(r"python-(3\.\d+\.\d+)[^-]*-[^-]+")
+_PYTHON: Final = re.compile(r"python-(3\.\d+\.\d+)[^-]*-[^-]+?(_cp3\d+t)?\.(?:conda|tar\.bz2)")
 _VARIABLES: Final = {
     "PIP_CERT": "SSL_CERT_FILE",
     "PIP_CLIENT_CERT": "SSL_CLIENT_CERT",
     "PIP_PROXY": "ALL_PROXY",
     "PIP_TRUSTED_HOST": "UV_INSECURE_HOST",
-    "PIP_INDEX_URL": "UV_DEFAULT_INDEX",
-    "PIP_EXTRA_INDEX_URL": "UV_INDEX",
 }
 """uv's names for pip's settings. Its own are ignored, since miners and all other wheels follow pip's."""
 
@@ -63,26 +66,37 @@ class CondaDistribution(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class WheelSolver:
-    """Gives the lines of a lock for one version of Python and one processor, or raises `RecipeError`."""
+    """Gives the lines of a lock for a `section`, or raises `RecipeError`. `glibc` is its minor version."""
 
     python: str
+    is_free_threaded: bool
     processor: str
+    glibc: int
+    section: PipSection
     clock: SolverClock
+    scratch: Path
 
     @classmethod
-    def for_lock(cls, lock: Sequence[str], clock: SolverClock) -> WheelSolver:
-        """Return the solver for the Python among a lock's conda packages."""
+    @contextmanager
+    def for_lock(
+        cls, lock: Sequence[str], glibc: str, section: PipSection, clock: SolverClock
+    ) -> Iterator[WheelSolver]:
+        """Give the solver for the Python among a lock's conda packages."""
         processors = {subdir: processor for processor, subdir in SUBDIRS.items()}
+        minor = max((each for each in UV_GLIBCS if each <= Version(glibc).minor), default=UV_GLIBCS[0])
         for archive in map(CondaArchive.of, lock):
             if (found := _PYTHON.fullmatch(archive.file)) and archive.subdir in processors:
-                return cls(found[1], processors[archive.subdir], clock)
+                with TemporaryDirectory(prefix="noria-pip-") as scratch:
+                    platform = processors[archive.subdir], minor
+                    yield cls(found[1], bool(found[2]), *platform, section, clock, Path(scratch))
+                return
         raise RecipeError("has packages for pip, but no Python 3: add python to conda's packages")
 
-    def beside(self, provided: Sequence[CondaDistribution], requirements: Sequence[str]) -> list[str]:
-        """Return the wheels that the requirements need beside, or in place of, what conda has `provided`."""
+    def beside(self, provided: Sequence[CondaDistribution]) -> list[str]:
+        """Return the wheels that the section needs beside, or in place of, what conda has `provided`."""
         installed = {normalised(each.name): each for each in provided if _is_usable(each)}
         lines = []
-        for package in self._compile(requirements, installed):
+        for package in self._compile(self.section.requirements, installed):
             own = installed.get(package["name"])
             if own is not None and Version(own.version) == Version(package["version"]):
                 continue
@@ -92,6 +106,8 @@ class WheelSolver:
                     f"{package['version']}. To keep it, put {own.name}=={own.version} in the pip: section"
                 )
             lines.append(self._line(package))
+        if self.section.indexes:
+            tell(f"{self.clock.subject}: the miners' owners must have its index in pip's extra-index-url")
         return lines
 
     def exactly(self, pins: Sequence[str]) -> list[str]:
@@ -107,42 +123,65 @@ class WheelSolver:
         self, requirements: Sequence[str], installed: Mapping[str, CondaDistribution], *options: str
     ) -> list[dict[str, Any]]:
         """Return the packages of uv's solution, as ``pylock.toml`` describes them."""
+        solution = self.scratch / "pylock.toml"
+        named = {normalised(Requirement(line).name) for line in requirements}
+        solution.write_text(_preferences({n: each for n, each in installed.items() if n not in named}))
+        (self.scratch / "constraints.txt").write_text("\n".join(self.section.constraints))
+        for name, each in installed.items():
+            _write_empty_wheel(name, Version(each.version), self.scratch)
+        words = ["compile", "-", f"--output-file={solution}", f"--constraints={self.scratch}/constraints.txt"]
+        words += [f"--python={self._interpreter()}", "--only-binary=:all:", "--generate-hashes", *options]
+        words += [f"--python-platform={self.processor}-manylinux_2_{self.glibc}"]
+        words += ["--prerelease=allow"] * self.section.allows_prereleases
+        if problem := self._run(words, "\n".join(requirements), installed):
+            raise self._failure(problem)
+        return list(tomllib.loads(solution.read_text("utf-8")).get("packages", []))
+
+    def _interpreter(self) -> Path:
+        """Return a Python for uv. No option asks for free-threaded wheels, so this one claims that ABI."""
+        if not self.is_free_threaded:
+            return Path(sys.executable)
+        venv.create(folder := self.scratch / "python", symlinks=True)
+        for site in folder.glob("lib/*/site-packages"):
+            (site / "abi.pth").write_text(
+                "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1"
+            )
+        return folder / "bin/python"
+
+    def _run(self, words: Sequence[str], given: str, installed: Mapping[str, CondaDistribution]) -> str:
+        """Run ``uv pip``, and return its words if it fails. No URL reaches its command line."""
         settings = pip_settings(Path(sys.executable))
         variables = {name: value for name, value in settings.items() if not name.startswith("UV_")}
         for name in _VARIABLES.keys() & settings.keys():
             variables[_VARIABLES[name]] = " ".join(settings[name].split())
-        with TemporaryDirectory(prefix="noria-pip-") as scratch:
-            folder = Path(scratch)
-            solution = folder / "pylock.toml"
-            named = {normalised(Requirement(line).name) for line in requirements}
-            solution.write_text(_preferences({n: each for n, each in installed.items() if n not in named}))
-            (folder / "uv.toml").write_text(_configuration(installed, settings, folder), "utf-8")
-            for name, each in installed.items():
-                _write_empty_wheel(name, Version(each.version), folder)
-            command = [_uv(), "pip", "compile", "-", "--quiet", "--color=never", "--system-certs", *options]
-            command += ["--no-cache", f"--config-file={folder / 'uv.toml'}", f"--output-file={solution}"]
-            command += [f"--python={sys.executable}", f"--python-version={self.python}"]
-            command += [f"--python-platform={self.processor}-manylinux_2_{GLIBC_MINOR}"]
-            # As in pip, the best version of all indexes wins.
-            command += ["--only-binary=:all:", "--generate-hashes", "--index-strategy=unsafe-best-match"]
-            done = self.clock.run(command, "\n".join(requirements).encode(), variables)
-            if done.returncode:
-                raise self._failure(done.stderr.decode(errors="replace"))
-            return list(tomllib.loads(solution.read_text("utf-8")).get("packages", []))
+        configuration = self.scratch / "uv.toml"
+        lines = _sources(self.section.indexes, settings, self.scratch) + _metadata(installed)
+        configuration.write_text("\n".join(lines), "utf-8")
+        command = [_uv(), "pip", *words, "--quiet", "--color=never", "--system-certs"]
+        command += [f"--cache-dir={self.scratch / 'cache'}", f"--config-file={configuration}"]
+        done = self.clock.run([*command, f"--python-version={self.python}"], given.encode(), variables)
+        # Some indexes have their token in the path.
+        log = re.sub(
+            r"(https?://[^/\s]+/)\S+", r"\1...", without_secrets(done.stderr.decode(errors="replace"))
+        )
+        return " ".join(log.split()) or f"status {done.returncode}" if done.returncode else ""
 
     def _failure(self, log: str) -> RecipeError:
-        # Some indexes have their token in the path.
-        servers = re.sub(r"(https?://[^/\s]+/)\S+", r"\1...", without_secrets(log))
-        words = " ".join(servers.split())[:PROBLEM_CHARACTERS_MAX]
-        if "No solution found" not in words:
+        words = log[:PROBLEM_CHARACTERS_MAX]
+        lines = lines_to_change(log, self.section.places)
+        if "No solution found" not in log:
             return RecipeError(
-                f"cannot get its packages for pip: check the network and pip's settings.\n{words}"
+                f"cannot get its packages for pip: check the network and pip's settings.{lines}\n{words}"
             )
         return NoWheels(
-            f"has packages for pip that no wheels for Python {self.python} and glibc 2.{GLIBC_MINOR} "
-            "satisfy: check the names, the versions and any token of the index, and list a package without "
-            f"a wheel among conda's packages, since miners build none.\n{words}"
+            f"has packages for pip that no wheels for Python {self.python} and glibc 2.{self.glibc} "
+            "satisfy: check the names, the versions and any token of the index, and list a package "
+            f"without a wheel among conda's packages.{lines}\n{words}"
         )
+
+    def _needs(self, package: Mapping[str, Any]) -> str:
+        place = self.section.places.get(package["name"])
+        return f"needs {package['name']} {package.get('version')} for pip{f' in {place}' if place else ''}"
 
     def _line(self, package: Mapping[str, Any]) -> str:
         """Return the line of the wheel that pip would prefer."""
@@ -156,8 +195,15 @@ class WheelSolver:
                 candidates += [(ranks[tag], build, line) for tag in tags & ranks.keys()]
         if not candidates:
             raise NoWheels(
-                f"needs {package['name']} {package.get('version')} for pip, but the index gives no portable "
-                "wheel of it with a SHA-256 hash: list it among conda's packages"
+                f"{self._needs(package)}, but the index gives no portable wheel of it with a SHA-256 hash: "
+                "list it among conda's packages"
+            )
+        if hashes := self.section.hashes.get(package["name"]):
+            candidates = [each for each in candidates if each[2][-64:] in hashes]
+        if not candidates:
+            raise RecipeError(
+                f"{self._needs(package)}, but no wheel of it for the miners has one of that line's hashes: "
+                "find out whether the index has changed, or add the hashes for Linux"
             )
         return max(candidates)[2]
 
@@ -165,11 +211,11 @@ class WheelSolver:
         """Return the tags of the wheels that every miner can use, the best first."""
         version = Version(self.python).release[:2]
         systems: list[str] = []
-        for minor in range(GLIBC_MINOR, 4, -1):
+        for minor in range(self.glibc, 4, -1):
             systems += filter(None, [f"manylinux_2_{minor}", _OLD_TAGS.get(minor)])
         platforms = [f"{system}_{self.processor}" for system in (*systems, "linux")]
         interpreter = f"cp{version[0]}{version[1]}"
-        abi = f"{interpreter}m" if version < (3, 8) else interpreter
+        abi = interpreter + ("m" if version < (3, 8) else "t" if self.is_free_threaded else "")
         return [*cpython_tags(version, [abi], platforms), *compatible_tags(version, interpreter, platforms)]
 
 
@@ -207,10 +253,12 @@ def _preferences(kept: Mapping[str, CondaDistribution]) -> str:
     return f'lock-version = "1.0"\ncreated-by = "noria"\npackages = [{", ".join(packages)}]\n'
 
 
-def _configuration(
-    installed: Mapping[str, CondaDistribution], settings: Mapping[str, str], folder: Path
-) -> str:
-    """Return uv's settings. JSON's texts and lists are valid TOML."""
+def _sources(indexes: Sequence[tuple[str, str]], settings: Mapping[str, str], folder: Path) -> list[str]:
+    """Return uv's settings for a file's `indexes` and for pip's. JSON's texts and lists are valid TOML.
+
+    In pip, the best version of all indexes wins, so a stranger can replace a private package by publishing
+    its name. If a file names an index that may be private, a name comes only from the first that has it.
+    """
     links = [str(folder)]
     for link in settings.get("PIP_FIND_LINKS", "").split():
         # pip skips a missing folder, and uv would fail.
@@ -220,12 +268,31 @@ def _configuration(
             links.append(str(path.absolute()))
     has_no_index = settings.get("PIP_NO_INDEX", "").lower() in ("1", "y", "yes", "t", "true", "on")
     lines = [f"find-links = {_toml(links)}", f"no-index = {_toml(has_no_index)}"]
+    is_private = any(has_private(url) for _, url in indexes)
+    lines.append(f'index-strategy = "{"first-index" if is_private else "unsafe-best-match"}"')
+    extra = [("", url) for url in settings.get("PIP_EXTRA_INDEX_URL", "").split()]
+    for option, url in sorted([*indexes, *extra], key=lambda each: not has_private(each[1])):
+        lines += [
+            "[[index]]",
+            f"url = {_toml(url)}",
+            *['format = "flat"'] * (option in ("-f", "--find-links")),
+        ]
+    mains = [
+        settings.get("PIP_INDEX_URL"),
+        *(url for option, url in indexes if option in ("-i", "--index-url")),
+    ]
+    return [*lines, "[[index]]", f"url = {_toml(mains[-1])}", "default = true"] if mains[-1] else lines
+
+
+def _metadata(installed: Mapping[str, CondaDistribution]) -> list[str]:
+    """Return uv's settings that state the distributions' dependencies."""
+    lines = []
     for name, each in installed.items():
         requires = [str(one) for one in map(parse, each.requires) if one is not None and not one.url]
         extras = sorted({extra for one in requires for extra in re.findall(r'extra == "([\w.-]+)"', one)})
         lines += ["[[dependency-metadata]]", f'name = "{name}"', f'version = "{Version(each.version)}"']
         lines += [f"requires-dist = {_toml(requires)}", f"provides-extra = {_toml(extras)}"]
-    return "\n".join(lines)
+    return lines
 
 
 def _toml(value: object) -> str:

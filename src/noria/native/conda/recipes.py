@@ -1,4 +1,4 @@
-"""Read what a user asks of conda: an ``environment.yml``, an explicit lock, or a list of packages.
+"""Read what a user asks of conda: an ``environment.yml``, an explicit lock, a ``pixi.lock``, or a list.
 
 A file's content decides its kind, and never its name. Nothing here depends on the network.
 """
@@ -8,8 +8,8 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -23,19 +23,25 @@ if TYPE_CHECKING:
     import yaml
 
 FILE_BYTES_MAX: Final = 256 << 10
+PIXI_BYTES_MAX: Final = 32 << 20
+"""Such a lock has the metadata of every package for every platform."""
 CHANNELS_MAX: Final = 16
 EXPLICIT: Final = "@EXPLICIT"
 PIP_PIN: Final = "# noria-pip: "
 """Precedes ``name==version`` of a wheel in an explicit lock. Conda takes the line for a comment."""
 _KEYS: Final = ("channels", "dependencies", "variables")
 _IDLE_KEYS: Final = ("name", "prefix", "platforms", "category")
-_SYSTEMS: Final = "linux|linux64|unix|x86_64|aarch64|win|win32|win64|osx|osx64|arm64|ppc64le"
-_TERM: Final = rf"(?:not )?(?:{_SYSTEMS})"
+_PIXI_LOCK: Final = re.compile(r"version: \d+\r?\n(platforms|environments):")
+_EXTRAS: Final = re.compile(r"(?<=\w)\[[\w, -]+\]")
+_SYSTEMS: Final = (
+    "linux|linux32|linux64|unix|x86|x86_64|aarch64|win|win32|win64|osx|osx64|arm64|ppc64le|s390x"
+)
+_TERM: Final = rf"(?:not )*(?:{_SYSTEMS}|true|false)"
 _SELECTOR: Final = re.compile(rf"{_TERM}(?: (?:and|or) {_TERM})*")
-_COMMENT: Final = re.compile(r"#\s*\[([a-z0-9_ ]{1,100})\]")
+_COMMENT: Final = re.compile(r"#\s*\[([a-z0-9_ ()]{1,100})\]")
 _TRUE_ON: Final = {
-    "linux-64": ("linux", "unix", "linux64", "x86_64"),
-    "linux-aarch64": ("linux", "unix", "aarch64"),
+    "linux-64": ("true", "linux", "unix", "linux64", "x86", "x86_64"),
+    "linux-aarch64": ("true", "linux", "unix", "aarch64"),
 }
 
 
@@ -59,6 +65,10 @@ class CondaRecipe:
         The lines of the ``pip:`` section. Those of an explicit recipe are complete, and need no others.
     notes
         What the user should know of how the file was read.
+    places
+        Where each package and channel stands, such as "line 7".
+    pixi
+        The text of a ``pixi.lock``, which only the solver's process can read. `specs` then has its hash.
     """
 
     specs: tuple[str, ...]
@@ -67,12 +77,26 @@ class CondaRecipe:
     variables: tuple[tuple[str, str], ...] = ()
     notes: tuple[str, ...] = ()
     pip: tuple[str, ...] = ()
+    places: Mapping[str, str] = field(default_factory=dict, compare=False)
+    pixi: str = ""
+
+    @property
+    def is_export(self) -> bool:
+        """Whether it lists a whole environment. All with Python or R have this pin, which nobody types."""
+        return any(re.match(r"(.*::)?ca-certificates=", spec) for spec in self.specs)
 
     @property
     def digest(self) -> str:
         """Covers all that decides the lock, so a new comment or another order needs no new one."""
         decisive = [sorted(self.specs), self.channels, *sorted(self.pip)]
         return hashlib.sha256(json.dumps(decisive).encode()).hexdigest()
+
+
+def lines_to_change(problem: str, places: Mapping[str, str]) -> str:
+    """Return a sentence with the places of the packages that a solver's words mention."""
+    words = set(re.findall(r"[\w.+-]+(?<!\.)", problem.lower()))
+    found = [f"{place} ({name})" for name, place in places.items() if name in words]
+    return f" See {', '.join(found[:8])}." if found else ""
 
 
 def read_text(path: Path) -> str:
@@ -82,7 +106,9 @@ def read_text(path: Path) -> str:
         if path.exists() and not path.is_file():
             raise RecipeError("is no regular file: name an environment.yml or an explicit lock")
         with path.open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
+            is_pixi = _PIXI_LOCK.match(file.peek().decode(errors="replace"))
+            limit = PIXI_BYTES_MAX if is_pixi else FILE_BYTES_MAX
+            data = file.read(limit + 1)
     except FileNotFoundError:
         raise RecipeError(
             "does not exist: name an environment.yml or an explicit lock. In Python, packages go in a list, "
@@ -90,8 +116,8 @@ def read_text(path: Path) -> str:
         ) from None
     except (OSError, ValueError) as error:
         raise RecipeError(f"cannot be read ({error}): check its path and permissions") from error
-    if len(data) > FILE_BYTES_MAX:
-        raise RecipeError(f"has more than {FILE_BYTES_MAX >> 10} KiB: name an environment.yml")
+    if len(data) > limit:
+        raise RecipeError(f"has more than {limit >> 10} KiB: name an environment.yml")
     # Only a comment can usefully hold bytes of another encoding, and the checks refuse them elsewhere.
     text = decode_text(data, is_lossy=True)
     return re.sub(r"\r+\n?", "\n", text)
@@ -110,7 +136,10 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
         return CondaRecipe(_specs(line for line in lines if line != EXPLICIT), is_explicit=True, pip=pins)
     if any(re.match(r"\[(tool\.pixi\.)?(workspace|project|dependencies)\]", line) for line in lines):
         export = "pixi workspace export conda-environment environment.yml"
-        raise RecipeError(f"is TOML: name an environment.yml, as from `{export}`")
+        raise RecipeError(f"is TOML: name the pixi.lock of `pixi lock`, or the file of `{export}`")
+    if _PIXI_LOCK.match(text):
+        notes = ["takes the default environment, without the manifest's tasks and activation"]
+        return CondaRecipe((hashlib.sha256(text.encode()).hexdigest(),), notes=tuple(notes), pixi=text)
     sections = _mapping(_document(text))
     if "dependencies" not in sections:
         raise RecipeError(
@@ -119,16 +148,23 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
         )
     notes = [f"ignores `{key:.40}:`" for key in sections if key not in (*_KEYS, *_IDLE_KEYS)][:8]
     entries = _sequence(sections["dependencies"], "dependencies")
-    specs = _dependencies(entries, text, subdir, notes)
+    specs = {}
+    for spec, place in _dependencies(entries, text, subdir, notes).items():
+        if _EXTRAS.search(spec):
+            notes.append(f"ignores the extras of {spec:.60} in {place}, as conda does: list their packages")
+        specs[_EXTRAS.sub("", spec).strip()] = place
+    places = dict(specs)
     pip = _dependencies(_pip_entries(entries), text, subdir, notes)
     if pip:
         # As in conda. It brings Python, and changes nothing if the file has a pip.
-        specs.append("pip")
-    channels = tuple(_text(each, "a channel") for each in _sequence(sections.get("channels"), "channels"))
+        specs["pip"] = ""
+    listed = _sequence(sections.get("channels"), "channels")
+    channels = tuple(_text(each, "a channel") for each in listed)
+    places |= {each.value: _line(each).removeprefix("in ") for each in listed}
     if len(channels) > CHANNELS_MAX:
         raise RecipeError(f"has more than {CHANNELS_MAX} channels: remove some")
     variables = _variables(sections.get("variables"))
-    return CondaRecipe(_specs(specs), channels, False, variables, tuple(notes), tuple(pip))
+    return CondaRecipe(_specs(specs), channels, False, variables, tuple(notes), tuple(pip), places | pip)
 
 
 def _specs(given: Iterable[object]) -> tuple[str, ...]:
@@ -157,7 +193,7 @@ def _document(text: str) -> yaml.Node | None:
         remedy = "replace its no-break spaces with plain ones" if "\xa0" in text else "correct it"
         raise RecipeError(f"is no valid YAML in line {line} ({error.problem!s:.100}): {remedy}") from None
     except (yaml.YAMLError, RecursionError, ValueError, OverflowError):
-        raise RecipeError("is no YAML text of a usual form: name an environment.yml") from None
+        raise RecipeError("is no YAML text of a usual form: name an environment.yml in UTF-8") from None
     return node
 
 
@@ -210,14 +246,15 @@ def _pip_entries(dependencies: list[yaml.Node]) -> list[yaml.Node]:
     return entries
 
 
-def _dependencies(entries: list[yaml.Node], text: str, subdir: str, notes: list[str]) -> list[str]:
-    """Return the packages for a platform. Selectors are mamba's ``sel(linux):`` and ``# [linux]``."""
-    specs = []
+def _dependencies(entries: list[yaml.Node], text: str, subdir: str, notes: list[str]) -> dict[str, str]:
+    """Return a platform's packages and their places. Selectors are ``sel(linux):`` and ``# [linux]``."""
+    specs: dict[str, str] = {}
     if len(entries) > 2 * LOCK_LINES_MAX:
         raise RecipeError(f"has more than {LOCK_LINES_MAX} packages: divide it between the calls")
     for entry in entries:
+        place = _line(entry).removeprefix("in ")
         if _kind(entry) == "mapping":
-            specs += _selected(entry, subdir)
+            specs |= dict.fromkeys(_selected(entry, subdir), place)
             continue
         spec = _text(entry, "a package")
         # YAML joins an entry with the next lines if these are indented further, or lack their dash.
@@ -225,30 +262,39 @@ def _dependencies(entries: list[yaml.Node], text: str, subdir: str, notes: list[
             raise RecipeError(f"has a package of several lines {_line(entry)}: align the dashes of its list")
         rest = text[entry.end_mark.index :][:200].partition("\n")[0]
         comment = _COMMENT.fullmatch(rest.strip())
-        if comment and _SELECTOR.fullmatch(comment[1]) and not _holds(comment[1], subdir):
+        if comment and _holds(comment[1], subdir) is False:
             notes.append(f"leaves out {spec:.60}, which is for [{comment[1]}]")
         else:
-            specs.append(spec)
+            specs[spec] = place
     return specs
 
 
 def _selected(entry: yaml.Node, subdir: str) -> list[str]:
     specs = []
     for key, value in _mapping(entry).items():
-        selector = key.removeprefix("sel(").removesuffix(")")
         if key == "pip":
             continue
-        if key != f"sel({selector})" or not _SELECTOR.fullmatch(selector):
+        holds = _holds(key[3:], subdir) if re.fullmatch(r"sel\(.{1,100}\)", key) else None
+        if holds is None:
             raise RecipeError(f"has `{key:.40}:` {_line(entry)} in place of a package: correct or remove it")
-        if _holds(selector, subdir):
+        if holds:
             specs.append(_text(value, "a package"))
     return specs
 
 
-def _holds(selector: str, subdir: str) -> bool:
-    def is_true(term: str) -> bool:
-        return (term.removeprefix("not ") in _TRUE_ON[subdir]) != term.startswith("not ")
+def _holds(selector: str, subdir: str) -> bool | None:
+    """Return the value of a selector (CEP 24), or None if the text is none."""
 
+    def is_true(term: str) -> bool:
+        *negations, name = term.split()
+        return (name in _TRUE_ON[subdir]) != bool(len(negations) % 2)
+
+    if inner := re.search(r"\(([^()]*)\)", selector):
+        value = str(_holds(inner[1], subdir)).lower()
+        return _holds(f"{selector[: inner.start()]} {value} {selector[inner.end() :]}", subdir)
+    selector = " ".join(selector.split())
+    if not _SELECTOR.fullmatch(selector):
+        return None
     return any(all(map(is_true, part.split(" and "))) for part in selector.split(" or "))
 
 
@@ -258,9 +304,9 @@ def _variables(node: yaml.Node | None) -> tuple[tuple[str, str], ...]:
             f"has no lines of the form `NAME: value` after `variables:` {_line(node)}: write those"
         )
     variables = {name: _text(value, "a variable") for name, value in _mapping(node).items()}
-    for name in variables:
+    for name, value in _mapping(node).items():
         if name in JAILS_VARIABLES:
-            raise RecipeError(f"sets {name}, as the jail does itself: remove it from `variables:`")
+            raise RecipeError(f"sets {name} {_line(value)}, as the jail does itself: remove that line")
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             raise RecipeError(f"has {name!r:.40} in place of a variable's name: correct it")
     return tuple(sorted(variables.items()))

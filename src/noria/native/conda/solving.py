@@ -6,7 +6,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
@@ -15,19 +15,23 @@ from urllib.parse import unquote
 import msgspec
 
 from noria.jail.conda.channels import CHANNELS_VARIABLE, INSTALL_EXTRA, has_rattler
-from noria.jail.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS
+from noria.jail.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS, WHEEL_LINE, WHEELS
 from noria.market.requester.inside import current_grant
 from noria.native.conda.channel_names import USUAL, ChannelNames, shown, without_secrets
+from noria.native.conda.lock_files import LockedEnvironment
+from noria.native.conda.pip_section import DirectRequirement, PipSection
 from noria.native.conda.pip_solving import CondaDistribution, WheelSolver
-from noria.native.conda.recipes import CondaRecipe, RecipeError
+from noria.native.conda.recipes import CondaRecipe, RecipeError, lines_to_change
 from noria.native.conda.solver_process import PROBLEM_CHARACTERS_MAX, SolverClock
 from noria.primitives.voice import tell
 
 TOOL: Final = Path(__file__).with_name("solve_tool.py")
 SOLVE_SECONDS: Final = 600
-SYSTEM: Final = (("__unix", "0", "0"), ("__linux", "4.18", "0"), ("__glibc", "2.28", "0"))
+GLIBC: Final = "2.28"
 CUDA: Final = "12.0"
 """A driver for any CUDA 12 runs the builds for all of them, and so does a newer one."""
+OVERRIDE: Final = "CONDA_OVERRIDE_"
+"""With the name of a virtual package, such as ``GLIBC``, this is conda's variable for its version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,22 +46,46 @@ class SolveTarget:
         return f"{self.subdir}-cuda" if self.has_gpus else self.subdir
 
     @property
+    def versions(self) -> dict[str, str]:
+        """The versions of the virtual packages that the user can choose."""
+        usual = {"GLIBC": GLIBC} | ({"CUDA": CUDA} if self.has_gpus else {})
+        return usual | self.overrides
+
+    @property
     def system(self) -> list[tuple[str, str, str]]:
         """The names, versions and builds of conda's virtual packages."""
         processor = next(name for name, subdir in SUBDIRS.items() if subdir == self.subdir)
-        system = [*SYSTEM, ("__archspec", "1", processor)]
-        if self.has_gpus:
-            version = os.environ.get("CONDA_OVERRIDE_CUDA") or CUDA
-            if not re.fullmatch(r"[0-9]{1,3}(\.[0-9]{1,3}){0,2}", version):
-                raise RecipeError(f"cannot be solved for CUDA {version!r:.20}: correct CONDA_OVERRIDE_CUDA")
-            system.append(("__cuda", version, "0"))
+        system = [("__unix", "0", "0"), ("__linux", "4.18", "0"), ("__archspec", "1", processor)]
+        for name, version in self.versions.items():
+            if not re.fullmatch(
+                r"2\.[0-9]{1,3}" if name == "GLIBC" else r"[0-9]{1,3}(\.[0-9]{1,3}){0,2}", version
+            ):
+                raise RecipeError(f"cannot be solved for {name} {version!r:.20}: correct {OVERRIDE}{name}")
+            system.append((f"__{name.lower()}", version, "0"))
         return system
+
+    def rejects(self, versions: Mapping[str, str]) -> bool:
+        """Return whether the user has chosen other `versions` than a lock's, as far as it states any.
+
+        An unset variable rejects nothing, so that a lock also serves colleagues and submitted scripts.
+        """
+        return bool(versions) and not self.overrides.items() <= versions.items()
+
+    @property
+    def overrides(self) -> dict[str, str]:
+        """The `versions` that the user has chosen."""
+        names = ("GLIBC", "CUDA", "CUDA_ARCH") if self.has_gpus else ("GLIBC",)
+        return {name: value for name in names if (value := os.environ.get(OVERRIDE + name))}
 
 
 class _ToolAnswer(msgspec.Struct, frozen=True):
     archives: tuple[tuple[int, str, str, str], ...] = ()
     """For each, its channel's place in the request, its path there, its SHA-256 and its MD5."""
     distributions: tuple[CondaDistribution, ...] = ()
+    changes: tuple[tuple[str, str, str], ...] = ()
+    """For each pin that is not met, its name, its version, and the solution's version if there is one."""
+    locked: tuple[tuple[bool, str, str], ...] = ()
+    """For each package of a ``pixi.lock``, whether it is for pip, its location and its SHA-256."""
     kind: Literal["", "spec", "conflict", "channel"] = ""
     problem: str = ""
 
@@ -84,39 +112,89 @@ def refuse_in_script(target: SolveTarget) -> None:
         )
 
 
-def solve(recipe: CondaRecipe, target: SolveTarget, subject: str) -> tuple[str, ...]:
+def solve(recipe: CondaRecipe, target: SolveTarget, subject: str, section: PipSection) -> LockedEnvironment:
     """Return a new lock, or raise `RecipeError`. `subject` names the recipe in the lines of progress."""
     refuse_in_script(target)
+    if section.sources:
+        raise DirectRequirement(
+            f"{section.sources[0]}: miners install no URL, repository or local path, so name a release from "
+            "the index or from conda, or send the code with the call's files"
+        )
     if not has_rattler():
         raise RecipeError(f"has no current lock, and solving needs py-rattler: {INSTALL_EXTRA}")
     names = ChannelNames()
+    wheels: list[str] = []
+    provided: Sequence[CondaDistribution] = ()
+    if recipe.pixi:
+        recipe, wheels = _read_pixi(recipe.pixi, target, subject)
     if recipe.is_explicit:
         lock = _completed(_stated_hashes(recipe, names), names, target, subject)
-        provided: Sequence[CondaDistribution] = ()
     else:
-        channels, specs = _request(recipe, names, subject)
-        urls = list(map(names.url_of, channels))
-        subdirs = [target.subdir, NOARCH]
-        answer = _ask(urls, specs, subdirs, target, subject, reads_metadata=bool(recipe.pip))
-        if answer.kind:
-            raise RecipeError(_explain(answer, channels, target))
-        lock = _lock({path: sha256 for path, (sha256, _) in answer.hashes(channels).items()})
-        provided = answer.distributions
-    if not recipe.pip:
-        return lock
-    # uv does not report which releases it has skipped.
-    caveat = "" if recipe.is_explicit else "; where pip would build a release, an older one's wheel is taken"
-    tell(f"{subject}: choosing the wheels for pip{caveat}")
-    solver = WheelSolver.for_lock(lock, SolverClock(subject, SOLVE_SECONDS))
-    wheels = solver.exactly(recipe.pip) if recipe.is_explicit else solver.beside(provided, recipe.pip)
+        lock, provided = _solved(recipe, names, target, subject)
+    if pins := section.requirements:
+        # uv does not report which releases it has skipped.
+        caveat = "; where pip would build a release, an older one's wheel is taken"
+        tell(f"{subject}: choosing the wheels for pip{'' if recipe.is_explicit else caveat}")
+        clock = SolverClock(subject, SOLVE_SECONDS)
+        with WheelSolver.for_lock(lock, target.versions["GLIBC"], section, clock) as solver:
+            wheels = solver.exactly(pins) if recipe.is_explicit else solver.beside(provided)
     _check_count(len(lock) + len(wheels))
-    return tuple(sorted([*lock, *wheels]))
+    return LockedEnvironment(tuple(sorted([*lock, *wheels])))
+
+
+def _solved(
+    recipe: CondaRecipe, names: ChannelNames, target: SolveTarget, subject: str
+) -> tuple[tuple[str, ...], Sequence[CondaDistribution]]:
+    """Return the lock of conda's packages, and their Python distributions if pip needs to know them."""
+    channels, specs = _request(recipe, names, subject)
+    has_defaults = not recipe.channels or any(map(names.is_defaults, recipe.channels))
+    modes = {
+        "reads_metadata": bool(recipe.pip),
+        "may_change": "versions" if recipe.is_export else "builds" * has_defaults,
+    }
+    answer = _ask(list(map(names.url_of, channels)), specs, [target.subdir, NOARCH], target, subject, **modes)
+    if answer.kind:
+        given = {spec: place for spec, place in recipe.places.items() if spec in recipe.specs}
+        places = {re.split(r"[^\w.-]", spec.rpartition("::")[2].lower())[0]: at for spec, at in given.items()}
+        raise RecipeError(_explain(answer, channels, target, places))
+    if count := sum(old == new for _, old, new in answer.changes):
+        tell(f"{subject}: {count} of its packages keep their versions, but get other builds")
+    if moved := [f"{name} {old} to {new}" for name, old, new in answer.changes if new not in ("", old)]:
+        tell(f"{subject}: has no solution with all of its versions, so the lock changes {', '.join(moved)}")
+    if gone := [name for name, _, new in answer.changes if not new]:
+        tell(f"{subject}: leaves out {', '.join(gone)}, which no other package needs here")
+    return _lock(
+        {path: sha256 for path, (sha256, _) in answer.hashes(channels).items()}
+    ), answer.distributions
+
+
+def _read_pixi(text: str, target: SolveTarget, subject: str) -> tuple[CondaRecipe, list[str]]:
+    """Return a ``pixi.lock`` as an explicit recipe, and the lines of its wheels."""
+    answer = _run_tool({"pixi": text, "subdir": target.subdir}, subject)
+    if answer.kind:
+        raise RecipeError(f"is no valid pixi.lock ({without_secrets(answer.problem):.300}): run `pixi lock`")
+    if not answer.locked:
+        remedy = f"run `pixi workspace platform add {target.subdir}`"
+        raise RecipeError(f"has no default environment for {target.subdir}: {remedy}")
+    urls = []
+    wheels = []
+    for is_for_pip, location, sha256 in answer.locked:
+        line = f"{WHEELS}{unquote(location.rpartition('/')[2])}#{sha256}"
+        if not is_for_pip:
+            urls.append(f"{location}#{sha256}")
+        elif location.startswith("http") and re.fullmatch(WHEEL_LINE, line):
+            wheels.append(line)
+        else:
+            raise DirectRequirement(f"has {shown(location)}, which is no wheel of an index: replace it")
+    return CondaRecipe(tuple(urls), is_explicit=True), wheels
 
 
 def _request(recipe: CondaRecipe, names: ChannelNames, subject: str) -> tuple[list[str], list[str]]:
     """Return the names of the channels by their priority, and the packages with their channels' URLs."""
     listed = [each for each in recipe.channels if each != "nodefaults"]
-    channels = [names.name_of(each) for each in listed if not names.is_defaults(each)]
+    channels = [
+        names.name_of(each, recipe.places.get(each, "")) for each in listed if not names.is_defaults(each)
+    ]
     has_defaults = len(channels) < len(listed)
     if has_defaults or not channels:
         channels.append(USUAL)
@@ -130,7 +208,7 @@ def _request(recipe: CondaRecipe, names: ChannelNames, subject: str) -> tuple[li
             has_defaults = True
             channels.append(USUAL)
         elif mention:
-            channels.append(names.name_of(mention))
+            channels.append(names.name_of(mention, recipe.places.get(spec, "")))
             package = f"{names.url_of(channels[-1])}::{package}"
         specs.append(package)
     if has_defaults:
@@ -176,7 +254,7 @@ def _completed(
     urls = list(map(names.url_of, channels))
     answer = _ask(urls, list(map(_package, lacking)), subdirs, target, subject, is_explicit=True)
     if answer.kind:
-        raise RecipeError(_explain(answer, channels, target))
+        raise RecipeError(_explain(answer, channels, target, {}))
     listed = answer.hashes(channels)
     found = {}
     for path in lacking:
@@ -211,20 +289,18 @@ def _lock(hashes: dict[str, str]) -> tuple[str, ...]:
 
 
 def _ask(
-    urls: list[str],
-    specs: list[str],
-    subdirs: list[str],
-    target: SolveTarget,
-    subject: str,
-    *,
-    is_explicit: bool = False,
-    reads_metadata: bool = False,
+    urls: list[str], specs: list[str], subdirs: list[str], target: SolveTarget, subject: str, **modes: object
 ) -> _ToolAnswer:
-    """Run the tool. Any exception, such as Ctrl-C's, ends it."""
     request = {"channels": urls, "specs": specs, "subdirs": subdirs, "system": target.system}
-    tell(f"{subject}: {'looking up its hashes' if is_explicit else f'solving for {target}'}")
-    modes = {"is_explicit": is_explicit, "reads_metadata": reads_metadata, "seconds": 2 * SOLVE_SECONDS}
-    given = json.dumps(request | modes).encode()
+    tell(f"{subject}: {'looking up its hashes' if modes.get('is_explicit') else f'solving for {target}'}")
+    return _run_tool(
+        {"is_explicit": False, "reads_metadata": False, "may_change": "", **request, **modes}, subject
+    )
+
+
+def _run_tool(request: Mapping[str, object], subject: str) -> _ToolAnswer:
+    """Run the tool. Any exception, such as Ctrl-C's, ends it."""
+    given = json.dumps({**request, "seconds": 2 * SOLVE_SECONDS}).encode()
     tool = SolverClock(subject, SOLVE_SECONDS).run([sys.executable, "-P", str(TOOL)], given)
     try:
         return msgspec.json.decode(tool.stdout, type=_ToolAnswer)
@@ -236,11 +312,14 @@ def _ask(
         ) from None
 
 
-def _explain(answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget) -> str:
-    """Add a remedy to the solver's words."""
+def _explain(
+    answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget, places: Mapping[str, str]
+) -> str:
+    """Add a remedy, and the `places` of the packages, to the solver's words."""
     problem = without_secrets(answer.problem).strip()[:PROBLEM_CHARACTERS_MAX]
+    lines = lines_to_change(problem, places)
     if answer.kind == "spec":
-        return f"has {problem} in place of a package such as r-base=4.4: correct it"
+        return f"has {problem} in place of a package such as r-base=4.4: correct it.{lines}"
     if answer.kind == "channel":
         return (
             f"needs a channel that is unknown or out of reach ({' '.join(problem.split())}): check the names "
@@ -249,11 +328,15 @@ def _explain(answer: _ToolAnswer, channels: Sequence[str], target: SolveTarget) 
     remedy = "check the names, and loosen the versions, as `conda env export --from-history` does"
     if "__cuda" in problem and not target.has_gpus:
         remedy = "builds for CUDA need a call with GPUs"
+    elif "__cuda_arch" in problem:
+        remedy = f"set {OVERRIDE}CUDA_ARCH to the lowest compute capability of the miners' GPUs, such as 8.0"
     elif "__cuda" in problem:
         remedy = "if the miners' drivers are newer, set CONDA_OVERRIDE_CUDA to their version of CUDA"
+    elif "__glibc" in problem:
+        remedy = f"if the miners' systems are newer, set {OVERRIDE}GLIBC to their version of glibc"
     elif USUAL not in channels:
         remedy = f"add {USUAL} to its channels, or {remedy}"
-    place = f"for {target} with glibc 2.28 in {', '.join(channels)}"
+    place = f"for {target} with glibc {target.versions['GLIBC']} in {', '.join(channels)}"
     if missing := re.search(r"No candidates were found for (.+?)(?: \*)?\.?$", problem):
-        return f"needs {missing[1]}, which does not exist {place}: {remedy}"
-    return f"has no solution {place}: {remedy}.\n{problem}"
+        return f"needs {missing[1]}, which does not exist {place}: {remedy}.{lines}"
+    return f"has no solution {place}: {remedy}.{lines}\n{problem}"

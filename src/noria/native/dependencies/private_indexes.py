@@ -76,7 +76,7 @@ def _read_lock(path: Path, changed: int) -> frozenset[str]:
     names = set()
     for package in tomllib.loads(path.read_text("utf-8"))["package"]:
         source = package.get("source", {})
-        if _has_private(source.get("registry") or source.get("url", "")):
+        if has_private(source.get("registry") or source.get("url", "")):
             names.add(normalised(package["name"]))
     return frozenset(names)
 
@@ -84,16 +84,16 @@ def _read_lock(path: Path, changed: int) -> frozenset[str]:
 def _extra_index_setting() -> str | None:
     """Name the variable or file that adds an index. One that replaces PyPI is usually just a mirror."""
     for variable in _VARIABLES:
-        if _has_private(os.environ.get(variable, "")):
+        if has_private(os.environ.get(variable, "")):
             return variable
     for path in _pip_files():
         parser = configparser.RawConfigParser()
         with suppress(configparser.Error, ValueError):
             parser.read(path)
-            if any(_has_private(section.get("extra-index-url", "")) for section in parser.values()):
+            if any(has_private(section.get("extra-index-url", "")) for section in parser.values()):
                 return path
     with suppress(OSError, ValueError):
-        if any(map(_has_private, _EXTRA_INDEX.findall(Path("requirements.txt").read_text("utf-8")))):
+        if any(map(has_private, _EXTRA_INDEX.findall(Path("requirements.txt").read_text("utf-8")))):
             return "requirements.txt"
     return None
 
@@ -108,5 +108,6 @@ def _pip_files() -> list[str]:
     return [chosen, *(f"{folder}/pip.conf" for folder in folders)]
 
 
-def _has_private(urls: str) -> bool:
+def has_private(urls: str) -> bool:
+    """Return whether one of these indexes is not known to be public."""
     return any(not url.startswith(_PUBLIC) for url in urls.split())

@@ -13,7 +13,7 @@ from snakemake.logging import logger
 
 from noria.jail.conda.channels import own_channels, public_url
 from noria.native.conda.option import CondaLocks
-from noria.native.conda.pip_section import DirectRequirement, requirements_of
+from noria.native.conda.pip_section import DirectRequirement, PipSection
 from noria.native.conda.pip_solving import NoWheels
 from noria.native.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.primitives.system import is_linux
@@ -81,10 +81,12 @@ def _created(dag: Any, spec: Any, file: Path, *, has_gpus: bool) -> JobEnvironme
     subdir = CondaLocks(is_local=dag.workflow.executor_settings.local).subdir
     try:
         recipe = recipe_of_text(read_text(file), subdir)
-        # A file that chooses another index must still be refused, since ours may give a stranger's package.
-        _, included = requirements_of(recipe.pip, file.parent, direct=[])
+        section = PipSection.of(recipe, file.parent)
+        # The pins would be looked up without that index, where they may be a stranger's packages.
+        if section.indexes:
+            return UNUSABLE.format(reason="its file names an index for pip")
         # Snakemake keeps an environment although a file of -r has changed.
-        if any((file.parent / name).stat().st_mtime > done.stat().st_mtime for name, _ in included):
+        if any((file.parent / name).stat().st_mtime > done.stat().st_mtime for name, _ in section.included):
             return f"{create}. First delete {normal_name(prefix)} and {done.name}, which are outdated"
         pins = pin_file_of(prefix)
         urls = recipe_of_text(pins.read_text(), subdir).specs

@@ -20,7 +20,7 @@ from snakemake.persistence import PersistenceBase
 from snakemake.sourcecache import LocalSourceFile
 
 from noria.jail.conda.locks import SUBDIRS
-from noria.native.conda.pip_section import requirements_of
+from noria.native.conda.pip_section import PipSection
 from noria.native.conda.recipes import RecipeError, read_text, recipe_of_text
 from noria.workflows.errors import RuleRefused
 from noria.workflows.paths import STATE
@@ -85,7 +85,7 @@ def common_hash() -> str:
 def _included_hash(file: Path) -> str:
     try:
         recipe = recipe_of_text(read_text(file), SUBDIRS["x86_64"])
-        _, included = requirements_of(recipe.pip, file.parent, direct=[])
+        included = PipSection.of(recipe, file.parent).included
     except RecipeError:
         # A job that needs the file says why it is refused.
         return "unusable"
