@@ -21,7 +21,7 @@ from noria.bindings.members import is_member, read_members
 from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.job.settings import JobThreadSettings
-from noria.client.job.setup import JobProgram, job_config
+from noria.client.job.setup import JobProgram, choose_budget, job_config
 from noria.client.job.thread import JobThread
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
@@ -31,6 +31,7 @@ from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND, OUTPUT_BYTES_MAX, PR
 from noria.jail.protocol.shapes import NO_PROJECT
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
 from noria.market.requester.errors import BudgetSpent, JobError, NoMachine
+from noria.market.requester.inside import grant_seconds_left
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
@@ -295,7 +296,7 @@ class NativeJobThread(JobThread):
         offers: dict[Address, MinerOffer] = {}
         async with self._surveying:
             with suppress(JobError, ChainAccessError, TimeoutError):
-                async with asyncio.timeout(SURVEY_SECONDS):
+                async with asyncio.timeout(SURVEY_SECONDS + grant_seconds_left()):
                     # An earlier call is hiring.
                     while self._running is not None and self._runner is None:
                         await asyncio.sleep(TICK_SECONDS)
@@ -346,14 +347,26 @@ class NativeJobThread(JobThread):
         kept = {unit for offer in offers.values() for unit in offer.machine.kept}
         has_kept_units = bool(kept) and any(each.unit_id in kept for each in self._early)
         call = call_of(first)
-        directed = partial(
-            native_config, offers=offers, call=call, unfit=unfit, has_kept_units=has_kept_units
-        )
+
+        def directed(budget: Wei, terms: JobConfig = config) -> JobConfig:
+            terms = replace(terms, plan=replace(terms.plan, budget=budget))
+            return native_config(terms, offers, call, unfit, has_kept_units=has_kept_units)
+
+        async def choose_plan() -> JobPlan:
+            usual = self.settings.budget
+            if not config.tops_up:
+                return directed(await self._fund(usual)).plan
+            reserved = config.plan.replicas * call.fuel_limit * max(each.price for each in offers.values())
+            return directed(await choose_budget(self._connected, self.wallet, usual, reserved)).plan
+
         chain = self._connected.job_contract(self.wallet)
-        objection = partial(reason_against_miners, directed(config), offers, call, chain, transport)
-        adopted = await self._adopt(directed(config), chain, objection)
+        wanted = directed(config.plan.budget)
+        objection = partial(reason_against_miners, wanted, offers, call, chain, transport)
+        adopted = await self._adopt(wanted, chain, objection)
         # The funding may have lowered the budget.
-        config = adopted or directed(replace(config, plan=replace(config.plan, budget=self.settings.budget)))
+        config = adopted or directed(self.settings.budget)
+        if self.settings.may_lower_budget and adopted is None:
+            config = replace(config, choose_plan=choose_plan)
         job = NativeJob(
             chain,
             transport,

@@ -117,6 +117,16 @@ async def test_an_opening_unlocks_money_if_another_script_has_emptied_the_wallet
     assert (await with_refund(poor, contract.open(plan, ACCOUNT))).number == 2
 
 
+async def test_a_default_budget_comes_from_the_sponsor_without_a_wait_for_a_refund(poor, monkeypatch):
+    async def faucet(access, receiver, amount):
+        await send_transaction(access, key_of(STRANGER), receiver, b"", value=amount)
+
+    monkeypatch.setattr(setup, "faucet", faucet)
+    async with asyncio.timeout(30):
+        budget = await setup.choose_budget(setup.Connected(poor.chain), Wallet(key_of(REQUESTER)), BUDGET)
+    assert (budget, latest(poor).is_lingering) == (BUDGET, True)
+
+
 async def test_an_opening_outlives_a_reverted_payment_of_the_faucet(world, monkeypatch):
     payments = []
 

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -723,6 +724,7 @@ class FakeChain:
     """What the wallet's sponsor still pays."""
     is_sponsor_up: bool = True
     access = None
+    turn = nullcontext
 
     async def fund(self, amount: int) -> Wei:
         if (missing := amount - self.money) > 0:

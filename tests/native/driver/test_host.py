@@ -5,9 +5,11 @@ import json
 import os
 import signal
 import sys
+from functools import partial
 
 import pytest
 
+from noria._core import MachineFailure
 from noria.jail import machine
 from noria.jail.driver import hosting, supervisor, terms
 from noria.jail.protocol.calls import PROGRAM
@@ -104,7 +106,9 @@ async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
     assert (await world.scripts()).memory_bytes == 2 * GIB
 
 
-async def test_a_script_starts_again_with_the_submitted_files_but_only_three_times(world):
+async def test_a_script_starts_again_with_the_submitted_files_but_only_after_two_crashes(world, monkeypatch):
+    # A node that crashes cannot note that it has stopped the script.
+    monkeypatch.setattr(supervisor.Driver, "_take_count_back", lambda _: False)
     script = (
         "for f in count sub/table ~/count; do echo x >> $f; done; rm -r gone; mkdir new; cat gone2; rm gone2"
     )
@@ -119,6 +123,51 @@ async def test_a_script_starts_again_with_the_submitted_files_but_only_three_tim
     assert (await world.script("read", "sub/table")).data == b"head\nx\n"
     assert f"{earlier}/project/sub/table" in [one.path for one in (await world.script("files")).files]
     assert f"set aside in ~/{terms.INTERRUPTED}2" in await world.log()
+
+
+async def test_no_accident_of_the_machine_counts_against_a_script(world, monkeypatch):
+    monkeypatch.setattr(supervisor, "STARTS_MAX", 1)
+    monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
+    await world.order(FOR_EVER)
+    await world.printed("ready")
+    saves = [lack_room]
+    save = supervisor.DriverFolder.save
+    installations = [MachineFailure("the index does not answer")] * 2
+    folders_for = machine.Machine._installed
+
+    def install(*arguments, **options):
+        if installations:
+            raise installations.pop()
+        return folders_for(*arguments, **options)
+
+    await world.miner.stop()
+    monkeypatch.setattr(
+        supervisor.DriverFolder, "save", lambda *given: (saves.pop() if saves else save)(*given)
+    )
+    monkeypatch.setattr(machine.Machine, "_installed", install)
+    await world.miner.start()
+    await world.printed("ready", 2)
+    assert (saves, installations, (await world.state()).starts) == ([], [], 2)
+
+
+async def test_a_script_whose_jail_keeps_dying_ends(world, monkeypatch):
+    jails = []
+    monkeypatch.setattr(machine, "Watch", lambda jail, *rest: jails.append(jail) or Watch(jail, *rest))
+    monkeypatch.setattr(supervisor, "STARTS_MAX", 2)
+    monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
+    await world.order(FOR_EVER)
+    for start in 1, 2:
+        await world.printed("ready", start)
+        os.kill(jails[-1]._process.pid, signal.SIGKILL)
+    assert "last because the jail got SIGKILL" in (await world.ended()).reason
+
+
+async def test_a_script_that_fails_during_an_update_starts_again_once(world, monkeypatch):
+    monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
+    monkeypatch.setattr(supervisor, "installation", partial(next, iter(["old"]), "new"))
+    await world.order("exit 1")
+    ended = await world.ended()
+    assert (ended.exit_code, ended.starts) == (1, 2)
 
 
 async def test_a_restart_waits_for_a_late_order_and_deletes_no_sent_file(world, monkeypatch):

@@ -1,18 +1,27 @@
 """A purse is filled at most once, and all that is left of it returns, whatever crashes and whoever cheats."""
 
+import os
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
 
 from noria.account.funding.purse import purse_refusal
+from noria.account.jobs import search
 from noria.account.wallet import SponsorUnreached
 from noria.bindings.access import TransactionRefused
 from noria.bindings.market.views import read_floor_price, read_job
 from noria.bindings.sending import CLOSING_GAS_WEI
+from noria.jail.driver import terms
 from noria.jail.protocol.calls import FUEL_PER_CORE_SECOND
 from noria.market.requester.job_contract import PRICE_FACTOR
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.patience import AWAITS_MONEY
+from noria.market.requester.status import JobView
 from noria.native.driver import purse
 from noria.native.driver.account import driver_key
 from noria.native.driver.purse import PurseError, Settled, default_purse, fill_purse, lost_records, settle
@@ -315,3 +324,47 @@ async def test_a_script_without_money_waits_only_while_a_refund_is_due(chain) ->
     assert not isinstance(refusal, SponsorUnreached)
     await chain.close(script.key, job)
     assert isinstance(await purse_refusal(chain, script.key.address), SponsorUnreached)
+
+
+@pytest.mark.parametrize(
+    ("changes", "problem", "waiting", "waits"),
+    [
+        ({}, "", 0, True),
+        ({}, AWAITS_MONEY, 1, True),
+        ({}, AWAITS_MONEY, 2, False),
+        ({"pid": os.getpid()}, "", 0, False),
+        ({"is_alive": False}, "", 0, False),
+    ],
+)
+async def test_a_step_waits_for_the_money_of_another_only_if_that_can_end(
+    chain, monkeypatch, changes, problem, waiting, waits
+) -> None:
+    script = Submitted(chain)
+    await fill(script)
+    await chain.open(script.key, SESSION.address, 100 * NOR)
+    view = msgspec.json.encode(
+        JobView("running", "", "0", "0", 1, 1, units=2, waiting=waiting, problem=problem)
+    )
+    row = {"state": "running", "is_alive": True, "pid": 0, "session_key": SESSION.secret, "view": view}
+    monkeypatch.setattr(JobJournal, "jobs", lambda _: [SimpleNamespace(**row | changes)])
+    assert isinstance(await purse_refusal(chain, script.key.address), SponsorUnreached) == waits
+
+
+@pytest.mark.parametrize("is_inside", [False, True])
+async def test_the_search_for_a_script_s_jobs_stops_at_its_submission(chain, monkeypatch, is_inside) -> None:
+    monkeypatch.setattr(search, "READS", 1)
+    for _ in range(4):
+        await chain.open(OTHER, SESSION.address, NOR)
+    script = Submitted(chain)
+    await script.open()
+    await fill(script)
+    job = await chain.open(script.key, SESSION.address, 100 * NOR)
+    read_job = AsyncMock(side_effect=search.read_job)
+    monkeypatch.setattr(search, "read_job", read_job)
+    if is_inside:
+        monkeypatch.setenv(terms.GRANT_VARIABLE, terms.encode_grant(script.grant))
+        found = await search.find_jobs(chain, script.key.address, ended=0)
+        assert ([each.job.number for each in found.jobs], found.unread) == ([job], 0)
+    else:
+        await settle_finally(script)
+    assert min(call.args[1] for call in read_job.await_args_list) >= 3

@@ -1,7 +1,7 @@
 """A model of a group's chain: its members, and the jobs with their money. Wallets never run dry."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from random import Random
 
@@ -138,6 +138,7 @@ class UserChain(LedgerView):
     nonce = answering(0)
     is_hired = answering(True)
     fund = LedgerView.balance
+    turn = nullcontext
 
     def __init__(self, ledger: Ledger, quiet_seconds: float, requester: bytes) -> None:
         super().__init__(ledger, quiet_seconds)

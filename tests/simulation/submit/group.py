@@ -79,7 +79,10 @@ class _Closing:
 
 
 class _ClientView(ChainView, _Closing):
-    pass
+    """Like a light client, it outlasts silence in a script."""
+
+    async def _ask_node(self) -> None:
+        await inside.while_granted(super()._ask_node, say)
 
 
 class _ClientTransport(SimulatedTransport, _Closing):
@@ -141,8 +144,9 @@ class MemberJails(calls.Jails):
         group = self._group
         node = current()
         began = now()
-        wrapper, script = (group.laptop.new_process(name) for name in ("wrapper", "script"))
-        for process in wrapper, script:
+        wrapper = group.laptop.new_process("wrapper")
+        steps = [group.laptop.new_process("script") for _ in group.steps]
+        for process in wrapper, *steps:
             process.computer = node.computer
             node.on_death.append(process.kill)
             group.variables.of(process).update(call.env)
@@ -153,15 +157,16 @@ class MemberJails(calls.Jails):
 
         def stop() -> None:
             if not run.done():
-                wrapper.kill()
-                script.kill()
+                for process in wrapper, *steps:
+                    process.kill()
                 run.stopping.set()
                 run.settle(CancelledError())
 
         async def live() -> None:
             await run_program(wrapper, client.enter)
             if not run.done():
-                await group.laptop.run(script, partial(group.script, jail.folder.kept / terms.PROJECT))
+                mains = [partial(step, jail.folder.kept / terms.PROJECT) for step in group.steps]
+                await asyncio.gather(*map(group.laptop.run, steps, mains))
             if not run.done():
                 run.settle(Ended(Status.OK, b"", b"", round(1000 * (now() - began))))
 
@@ -184,20 +189,20 @@ class Member(Miner):
 class Group:
     """Members with these `cores`, and a laptop whose wallet is a member too.
 
-    `script` gets its project's folder on the host. `on_call` gets the number and the run of each call that a
-    jail begins.
+    The script runs its `steps` in parallel processes, and each gets the project's folder on the host.
+    `on_call` gets the number and the run of each call that a jail begins.
     """
 
     def __init__(
         self,
         world: World,
         cores: tuple[int, ...],
-        script: Callable[[Path], None],
+        steps: list[Callable[[Path], None]],
         on_call: Callable[[int, Run], None],
     ) -> None:
         self.world = world
         self.members = [Member(world, number, each) for number, each in enumerate(cores)]
-        self.script = script
+        self.steps = steps
         self.on_call = on_call
         self.project = world.computer("laptop").folder / "project"
         self._transports = 0
@@ -233,6 +238,7 @@ class Group:
         line = SimulatedTransport(self.world.network, f"{current().name} to its node", [])
         access = _ClientView(self.chain, line, is_remote=True)
         access.facts = replace(access.facts, programs={RUNTIME: PYTHON})
+        await access.head()
         return access
 
     async def _start_transport(self, _secret: bytes, config) -> SimulatedTransport:
@@ -253,7 +259,7 @@ class Group:
         async def submit(access: ChainView) -> terms.ScriptRecord:
             import_wallet(WALLET.key)
             self.project.mkdir()
-            (self.project / "sweep.py").write_text("# It stands for the function `script`.\n")
+            (self.project / "sweep.py").write_text("# It stands for the `steps`.\n")
             options = replace(ScriptOptions.parse(None, None, time_limit, "256 MiB"), budget=budget)
             project = read_project(self.project, ["sweep.py"], (), ())
             return await _Submission(options, say, say).run(access, WALLET, project, None)

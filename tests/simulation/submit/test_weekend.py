@@ -13,11 +13,13 @@ from noria.primitives.types import NOR
 from tests.simulation.jobs.shared_stories import check
 from tests.simulation.kernel.client import simulate
 from tests.simulation.sharing.chain import answering
+from tests.simulation.submit import accidents
 from tests.simulation.submit.weekend import Weekend, play
 
 pytestmark = pytest.mark.long
 
 SHORT = Weekend(steps=(24, 12), cores=(1, 2, 2), hour=20, call_hours=(0.5, 1.5))
+PARALLEL = replace(SHORT, steps=(20, 0), cores=(1, 2))
 
 
 def test_a_short_weekend_with_a_purse_of_three_times_the_work():
@@ -28,6 +30,16 @@ def test_a_short_weekend_with_a_purse_of_three_times_the_work():
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_weekend_of_a_thousand_calls(seed):
     check(play, Weekend(), seed=seed)
+
+
+def test_four_parallel_steps_outlast_ten_restarts_and_five_stalls():
+    check(accidents.play, replace(PARALLEL, budget=200 * NOR))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_parallel_steps_wait_for_each_other_if_the_purse_is_small(seed):
+    check(accidents.play, replace(PARALLEL, budget=7 * NOR), seed=seed)
 
 
 def a_start_keeps_the_old_jobs():

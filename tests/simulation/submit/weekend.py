@@ -71,7 +71,7 @@ class Story:
     def __init__(self, world: World, weekend: Weekend) -> None:
         self.world = world
         self.weekend = weekend
-        self.group = Group(world, weekend.cores, self._script, self._note_run)
+        self.group = Group(world, weekend.cores, [self._script], self._note_run)
         dice = world.dice("calls")
         self.seconds = [
             round(weekend.hour * dice.uniform(*weekend.call_hours)) for _ in range(sum(weekend.steps))

@@ -21,6 +21,7 @@ from noria.bindings.finality import is_canonical
 from noria.bindings.market.job_on_chain import JobOnChain, read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job, read_job_count, read_rules
+from noria.market.requester.inside import current_grant
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.types import Address
 
@@ -59,8 +60,12 @@ class AccountJobs:
         return sum(found.locked for found in self.jobs)
 
 
-async def find_jobs(access: HistoryAccess, account: Address, *, ended: int) -> AccountJobs:
+async def find_jobs(
+    access: HistoryAccess, account: Address, *, ended: int, since_block: int = 0
+) -> AccountJobs:
     """Return an account's unfinished jobs, and the ended ones among its newest `ended` jobs.
+
+    The account must have opened no job before `since_block`. In a submitted script, the grant tells that.
 
     Raises
     ------
@@ -69,13 +74,15 @@ async def find_jobs(access: HistoryAccess, account: Address, *, ended: int) -> A
     """
     if not await access.nonce(account):
         return AccountJobs([], 0)
+    if (grant := current_grant()) is not None and grant.account == account:
+        since_block = grant.since_block
     final = await access.finalised_number()
     before = await access.head()
     count = await read_job_count(access)
     path = user_state_path("noria", appauthor=False) / "jobs" / f"{access.genesis_root.hex()}-{account.hex()}"
     searched = _load(path, count)
     await _forget_reorganised(access, searched)
-    unread = await _search(access, account, searched, count, final)
+    unread = await _search(access, account, searched, count, final, since_block)
     newest = sorted(searched.own, reverse=True)
     # A reorganisation can take an ending back until its block is final.
     wanted = [
@@ -113,7 +120,7 @@ async def _forget_reorganised(access: HistoryAccess, searched: _JobSearchCache) 
 
 
 async def _search(
-    access: ChainAccess, account: Address, searched: _JobSearchCache, count: int, final: int
+    access: ChainAccess, account: Address, searched: _JobSearchCache, count: int, final: int, since_block: int
 ) -> int:
     """Read the newer jobs and then the older ones. Return how many stay unread."""
     end = time.monotonic() + SEARCH_SECONDS
@@ -129,7 +136,9 @@ async def _search(
                 settled = min(settled, number - 1)
             if job is not None and job.requester == account:
                 searched.own.setdefault(number, None)
-        searched.low = min(searched.low, numbers[0])
+        # Jobs are numbered in the order of their openings, so all below an early one are early too.
+        is_early = numbers[0] < searched.low and read[0] is not None and read[0].opened_block < since_block
+        searched.low = 1 if is_early else min(searched.low, numbers[0])
         searched.high = max(searched.high, numbers[-1])
         if time.monotonic() > end:
             break

@@ -9,8 +9,9 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
+from noria.account.jobs.recovery import close_orphaned_jobs
 from noria.account.providers.network_access import RequesterAccess, open_requester_access
 from noria.account.providers.rpc_access import ChainFacts
 from noria.account.wallet import (
@@ -42,7 +43,9 @@ from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
 from noria.market.requester.inside import current_grant, deadline_within_grant
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, Sender, slots_to_wait
+from noria.market.requester.journal import JournalError
 from noria.market.requester.lifecycle.patience import Patience, unless_refused
+from noria.market.requester.lifecycle.unlocking import locking_jobs, wallet_turn
 from noria.market.requester.transport import requester_transport
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover, read_cover
@@ -69,6 +72,8 @@ TERMS_SECONDS: Final = 15.0
 """A light client reads the market's terms at one block for this long, which covers a job's preparation."""
 GAS_WEI: Final = Wei(NOR)
 """Balance needed for transaction fees, on top of the budget."""
+PURSE_PART: Final = 8
+"""A driver's job opens with the purse divided by this. Nobody refills that, and other steps may need it."""
 LOCAL_WORKERS_MAX: Final = 16
 """Enough for the default sample of 1,600 cores that run two replicas."""
 LOCAL_WORKER_BYTES: Final = 4 << 30
@@ -139,7 +144,8 @@ class Connected:
                 return LightSender(self.access, wallet.key)
             return TransactionSender(self.access, wallet.key)
 
-        return JobContract(self.access, new_sender(), self._until_draw_is_safe, fund_again, new_sender)
+        turn = partial(wallet_turn, self.access, wallet.key.address)
+        return JobContract(self.access, new_sender(), self._until_draw_is_safe, fund_again, new_sender, turn)
 
     async def _until_draw_is_safe(self) -> None:
         """Refuse a job that would miss its draw. Before the fork ``wages``, wait out the end of an epoch."""
@@ -231,6 +237,10 @@ async def fund_account(access: ChainAccess, key: PrivateKey, budget: Wei) -> Non
     balance = await balance_for(access, key, budget + GAS_WEI)
     if (missing := budget + GAS_WEI - balance) <= 0:
         return
+    if current_grant() is not None:
+        # The purse may lie in the job of a step that has died, or could not close while its host was silent.
+        with suppress(JournalError):
+            await close_orphaned_jobs(cast(RequesterAccess, access), Wallet(key))
     # Ask for a generous amount first. If that is declined, ask for just what is missing.
     generous = 2 * budget
     if is_in_group(access):
@@ -244,7 +254,8 @@ async def fund_account(access: ChainAccess, key: PrivateKey, budget: Wei) -> Non
             is_last = amount == missing or isinstance(error, FaucetsDecline)
             # Otherwise, the caller will report any shortfall.
             is_declined = isinstance(error, GroupDeclines | FaucetsDecline) or is_in_group(access)
-            if is_last and is_declined and balance <= budget:
+            # A refund may have come since the first look.
+            if is_last and is_declined and (balance := await access.balance(key.address)) <= budget:
                 failure = FundingUnknown if isinstance(error, SponsorUnreached) else NotFunded
                 raise failure(
                     f"the wallet has {short_amount(balance)}, too little for a budget of "
@@ -290,22 +301,37 @@ async def fund_patiently(
 
 
 async def _fund_first_budget(connected: Connected, wallet: Wallet, settings: JobThreadSettings) -> Wei:
-    if not settings.may_lower_budget:
-        await fund(connected, wallet, settings.budget)
-        return settings.budget
-    if current_grant() is not None:
-        # A driver's jobs share one purse, which nobody refills.
-        half = await connected.access.balance(wallet.address) // 2
-        if half >= GAS_WEI:
-            return Wei(min(half, settings.budget))
+    if settings.may_lower_budget:
+        return await choose_budget(connected, wallet, settings.budget)
+    await fund(connected, wallet, settings.budget)
+    return settings.budget
+
+
+async def choose_budget(connected: Connected, wallet: Wallet, usual: Wei, reserved: int = 0) -> Wei:
+    """Fund and return the first budget of a group's job that tops itself up. Raises like `fund`.
+
+    A driver's job takes at least what one call has `reserved`, or waits with nothing. Otherwise parallel
+    steps could divide the purse into parts that pay for no call.
+    """
+    access = connected.access
+    is_drivers = current_grant() is not None
+    balance = await access.balance(wallet.address)
     try:
-        return await fund_default(connected, wallet, settings.budget)
-    except NotFunded:
-        # The other half stays for gas, and for the wallet's other jobs.
-        half = await connected.access.balance(wallet.address) // 2
-        if half < GAS_WEI:
+        if is_drivers:
+            budget = Wei(max(min(balance // PURSE_PART, usual), reserved, GAS_WEI))
+            await fund(connected, wallet, budget)
+            return budget
+        if (missing := usual + GAS_WEI - balance) > 0 and locking_jobs(access, wallet.address):
+            # The sponsor pays sooner than a lingering job refunds. If it does not, that job is closed.
+            with suppress(WalletError, ChainAccessError):
+                await faucet(access, wallet.address, Wei(missing + FAUCET_WEI))
+        return await fund_default(connected, wallet, usual)
+    except NotFunded as error:
+        balance = await access.balance(wallet.address)
+        if balance < 2 * GAS_WEI or (is_drivers and isinstance(error, FundingUnknown)):
             raise
-        return Wei(min(half, settings.budget))
+        # The other half stays for gas, and for the wallet's other jobs.
+        return Wei(min(balance // 2, usual))
 
 
 def pinned_program(facts: ChainFacts, runtime: Runtime | str | None) -> ProgramId:

@@ -67,6 +67,7 @@ from noria.market.requester.confidential.enclave_search import EnclaveSearch
 from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.errors import JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
+from noria.market.requester.inside import grant_seconds_left
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
@@ -107,6 +108,11 @@ POLL_SECONDS: Final = 1.0
 MAP_UNITS_PER_WORKER: Final = 3
 MAP_UNITS_MAX: Final = 4_096
 """The largest window of a map. What miners claim of their size must not decide this machine's memory."""
+
+
+def connect_seconds() -> float:
+    """Return how long the user's thread waits for an answer from the chain."""
+    return CONNECT_SECONDS + grant_seconds_left()
 
 
 class _Runner(Protocol):
@@ -187,16 +193,16 @@ class JobThread:
         self._queue = UnitQueue(self._threads)
         try:
             self._connected: Connected = self._threads.ask(
-                connect(settings.node, self._warn_network), CONNECT_SECONDS
+                connect(settings.node, self._warn_network), connect_seconds()
             )
             self.url = self._connected.access.url
             self.facts = self._connected.access.facts
             if not self._knows_chain:
                 self._threads.ask(
-                    refuse_ambiguous_chain(settings.node, self.url, runs_jobs=True), CONNECT_SECONDS
+                    refuse_ambiguous_chain(settings.node, self.url, runs_jobs=True), connect_seconds()
                 )
-            self._threads.ask(self._prepare_light_client(), CONNECT_SECONDS)
-            self.has_wages = self._threads.ask(self._connected.has_wages(), CONNECT_SECONDS)
+            self._threads.ask(self._prepare_light_client(), connect_seconds())
+            self.has_wages = self._threads.ask(self._connected.has_wages(), connect_seconds())
             self._directory = MachineDirectory(self._connected.access, self.wallet.key)
             if bound := self.bind(settings.listed):
                 self.settings = replace(settings, named=bound)
@@ -579,12 +585,12 @@ class JobThread:
         prices = [int(assignment.price) for assignment in self.view().assignments]
         if prices:
             return round(sum(prices) / len(prices))
-        return self._threads.ask(self._connected.floor_price(), CONNECT_SECONDS) + self.royalty()
+        return self._threads.ask(self._connected.floor_price(), connect_seconds()) + self.royalty()
 
     def royalty(self) -> int:
         """Return the royalty in wei per fuel that a new job would pay, or raise `WrongDeveloper`."""
         royalty = self._connected.royalty(self.program.id, self.settings.developer)
-        return self._threads.ask(royalty, CONNECT_SECONDS)
+        return self._threads.ask(royalty, connect_seconds())
 
     @property
     def policy(self) -> VerificationPolicy:
@@ -599,7 +605,7 @@ class JobThread:
         choice = self.settings.choice
         if choice.audit:
             terms = court_terms(self._connected, self.program, self.settings)
-            _, court = self._threads.ask(terms, CONNECT_SECONDS)
+            _, court = self._threads.ask(terms, connect_seconds())
             if is_excluded or (court is not None and court.objection(fuel_limit, input_bytes)):
                 return evaluate(2, choice.sample, choice.liars)
         return choice

@@ -7,6 +7,7 @@ the node records the end, and its own shutdown is none.
 from __future__ import annotations
 
 import asyncio
+import errno
 import re
 import threading
 import time
@@ -25,7 +26,7 @@ from noria._core import MachineFailure
 from noria.bindings.market.job_search import RuledOut
 from noria.jail.driver import terms
 from noria.jail.driver.store import DriverFolder, StoredDriver
-from noria.jail.driver.support import DriverJail, DriverNetwork, packages_for, python_for
+from noria.jail.driver.support import DriverJail, DriverNetwork, installation, packages_for, python_for
 from noria.jail.exchange import LimitReached
 from noria.jail.machine import Ended, Machine, Run
 from noria.jail.protocol.calls import Call
@@ -38,9 +39,12 @@ from noria.work.units.receipts import Status
 
 STARTS_MAX: Final = 3
 STARTS_SECONDS: Final = 600
-"""A script that has started `STARTS_MAX` times in this time may be what brings the machine down."""
+"""A script that has crashed `STARTS_MAX` times in this time may be what brings the machine down. A start does
+not count if the node's shutdown or a full disk has ended it, or if it has failed before the script began."""
 RESTART_SECONDS: Final = 30.0
 """The pause after the system has ended a jail. In a shutdown, the node's own signal arrives meanwhile."""
+RESTART_SECONDS_MAX: Final = 600.0
+"""The pause doubles up to this while the script cannot begin, because each attempt may install packages."""
 ORDER_SECONDS: Final = 150.0
 """After a restart, the order returns once the node knows that the job is still open, which takes at most two
 minutes. A driver whose job a lost branch has removed starts after this time."""
@@ -50,6 +54,7 @@ POLL_SECONDS: Final = 0.5
 INTERRUPTED: Final = f"it was interrupted {STARTS_MAX} times within {STARTS_SECONDS // 60} minutes"
 OUT_OF_TIME: Final = "it reached its time limit"
 FILES_LOST: Final = "the machine has lost its sent files"
+_SHORTAGES: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 _INTO_LOG: Final = ("/bin/sh", "-c", f'exec "$@" >> {terms.JAIL_KEPT}/{terms.LOG} 2>&1', "sh")
 """The log then also has the errors of a wrapper that cannot even start."""
 _EXIT_CODE: Final = re.compile(rb"exit code ([0-9]{1,3})")
@@ -103,6 +108,10 @@ class Driver:
         self._run: Run | None = None
         self._note = ""
         self._may_clean_up = True
+        self._is_counted = False
+        """Whether the last of the `start_times` is that of a start which is not known to have crashed."""
+        self._has_begun = False
+        self._pause_seconds = 0.0
         self._is_closed = threading.Event()
 
     @property
@@ -149,11 +158,14 @@ class Driver:
             if not (self.stored.is_unpacked or self.stored.reason):
                 await self._unpack()
             while not self.stored.reason and self.stored.exit_code is None:
-                await self._start_once()
+                await self._start_and_recover()
         except asyncio.CancelledError:
             self._is_closed.set()
             if self._run is not None:
                 self._run.stop()
+            if self._take_count_back():
+                with suppress(OSError):
+                    self.folder.save(msgspec.json.encode(self.stored))
             raise
         except OSError as error:
             # The error names a path on this machine, which is not for the script's owner.
@@ -227,8 +239,51 @@ class Driver:
         if lacking:
             self.end(FILES_LOST, may_clean_up=False)
 
+    def _take_count_back(self) -> bool:
+        """Hold the present start no longer against the script. Return False if there is none."""
+        if was_counted := self._is_counted:
+            self.stored.start_times.pop()
+        self._is_counted = False
+        return was_counted
+
+    async def _start_and_recover(self) -> None:
+        """Start the script. Afterwards it has a reason or an exit code, or may start again."""
+        stored = self.stored
+        earlier = stored.starts
+        try:
+            await self._start_once()
+            return
+        except MachineFailure as error:
+            cause = str(error)
+            is_machines = isinstance(error, NodeFault)
+        except OSError as error:
+            if error.errno not in _SHORTAGES:
+                raise
+            cause = f"the machine is short of resources ({error.strerror})"
+            is_machines = True
+        if not self._has_begun:
+            # Later, the same packages may fail only because the network is not up yet.
+            if not (earlier or is_machines or self._is_disk_full()):
+                self.end(cause, may_clean_up=False)
+                return
+            stored.starts = earlier
+        # The next start waits for room, so a full disk cannot make this repeat quickly.
+        if not self._has_begun or self._is_disk_full():
+            self._take_count_back()
+        doubled = 0 if self._has_begun else min(2 * self._pause_seconds, RESTART_SECONDS_MAX)
+        self._pause_seconds = max(RESTART_SECONDS, doubled)
+        self._note = f"waiting to start again, because {cause}"
+        await self._wait(lambda: False, self._pause_seconds)
+        if self._is_counted and len(stored.start_times) == STARTS_MAX:
+            self.end(f"{INTERRUPTED}, last because {cause}", may_clean_up=False)
+        self._is_counted = False
+
+    def _is_disk_full(self) -> bool:
+        return self._site.machine.storage.free_bytes() < 0
+
     async def _start_once(self) -> None:
-        """Run the script from its top. Afterwards it has a reason or an exit code, or may start again."""
+        """Run the script from its top. Raise `MachineFailure` or `OSError` if the machine spoils that."""
+        self._has_begun = False
         stored = self.stored
         await self._wait_for_room(0)
         now = int(self._site.clock())
@@ -241,9 +296,11 @@ class Driver:
             return
         stored.starts += 1
         stored.start_times = [*recent, now]
+        self._is_counted = True
         # The count is on the disk first, because the script may crash the machine.
         await self._save()
         _log.info("script_started", name=self.name, owner=f"0x{stored.grant.owner.hex()}", job=stored.job)
+        installed = installation()
         run = self._run = self._begin()
         try:
             await self._watch(run)
@@ -252,26 +309,11 @@ class Driver:
             raise
         finally:
             self._run = None
+            self._has_begun = run.limit_ends_at is not None
         try:
-            self._record(run.result())
+            self._record(run.result(), installed)
         except CancelledError:
             self.end("the machine has stopped it", may_clean_up=False)
-        except MachineFailure as error:
-            await self._recover(error, has_begun=run.limit_ends_at is not None)
-
-    async def _recover(self, error: MachineFailure, *, has_begun: bool) -> None:
-        """Pause after a start that the machine has spoiled, or end a driver that no further one can help."""
-        stored = self.stored
-        if self._site.machine.storage.free_bytes() < 0:
-            # The next start waits for room, so this cannot repeat quickly.
-            stored.start_times.pop()
-        elif stored.starts == 1 and not (has_begun or isinstance(error, NodeFault)):
-            # Later, the same packages may fail only because the network is not up yet.
-            self.end(str(error), may_clean_up=False)
-        elif len(stored.start_times) == STARTS_MAX:
-            self.end(f"{INTERRUPTED}, last because {error}", may_clean_up=False)
-        self._note = f"waiting to start again, because {error}"
-        await self._wait(lambda: False, RESTART_SECONDS)
 
     def _begin(self) -> Run:
         site = self._site
@@ -336,14 +378,16 @@ class Driver:
             if loop.time() >= kill_at or not self._may_clean_up or run.limit_ends_at is None:
                 run.stop()
 
-    def _record(self, ended: Ended) -> None:
+    def _record(self, ended: Ended, installed: int | None) -> None:
         stored = self.stored
         stored.milliseconds = max(1, ended.milliseconds)
         if ended.status is Status.OK:
             stored.exit_code = 0
-        elif self._site.machine.storage.free_bytes() < 0 and ended.status is Status.FAILED:
+        elif ended.status is Status.FAILED and self._is_disk_full():
             # A disk can fill up between two looks of the watch, and then fails the script's own writes.
             raise NodeFault("the miner's disk is full")
+        elif ended.status is Status.FAILED and installation() != installed:
+            raise NodeFault("an update has replaced the machine's Noria")
         elif found := _EXIT_CODE.fullmatch(ended.output):
             stored.exit_code = min(int(found[1]), 255)
         elif ended.output.startswith(b"signal "):

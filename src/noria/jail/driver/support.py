@@ -103,6 +103,14 @@ def packages_for(view: View, call: Call) -> tuple[str, ...]:
     return tuple(sorted(packages.values()))
 
 
+def installation() -> int | None:
+    """Return a value that changes when an update replaces the files of Noria, which running jails see too."""
+    try:
+        return Path(noria.__file__).stat().st_ctime_ns
+    except OSError:
+        return None
+
+
 @cache
 def own_entries() -> Mapping[str, Path]:
     """Return the top-level files and folders of Noria and its requirements, and nothing else of the node's.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from noria.bindings.typed_data import Domain, sign_session, sign_voucher
@@ -60,6 +61,8 @@ class JobConfig:
         Whether the user has asked for a confidence, which miners without a runtime must not lower.
     tops_up
         Whether the plan's budget is only a beginning, to which the job adds what its calls need.
+    choose_plan
+        If Noria has chosen the budget, this returns `plan` with one for what the wallet has now.
     max_running
         The most calls that run at once; None for any number.
     """
@@ -84,6 +87,7 @@ class JobConfig:
     draw: DrawRules | None = None
     has_confidence: bool = False
     tops_up: bool = False
+    choose_plan: Callable[[], Awaitable[JobPlan]] | None = None
     max_running: int | None = None
 
     @property

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -164,6 +165,8 @@ class JobContract:
         Tries to fill the account for a payment of this amount.
     new_sender
         Makes the sender that takes over after `forget_transactions`.
+    turn
+        Returns the context in which to lock money, given a test for giving up the wait. See `wallet_turn`.
     """
 
     def __init__(
@@ -173,8 +176,10 @@ class JobContract:
         until_draw_is_safe: Callable[[], Awaitable[None]] | None = None,
         fund: Callable[[Wei], Awaitable[None]] | None = None,
         new_sender: Callable[[], Sender] | None = None,
+        turn: Callable[[Callable[[], bool]], AbstractAsyncContextManager[object]] = nullcontext,
     ) -> None:
         self.access = access
+        self.turn = turn
         self._sender = sender
         self._until_draw_is_safe = until_draw_is_safe
         self._fund = fund

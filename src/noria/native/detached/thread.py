@@ -19,7 +19,7 @@ from noria.client.graph.task_graph import TaskGraph
 from noria.client.job.guard import guarded
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import job_config
-from noria.client.job.thread import CONNECT_SECONDS
+from noria.client.job.thread import connect_seconds
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import open_folder
@@ -108,7 +108,7 @@ class DetachedThread(NativeJobThread):
             self._held.close()
             raise
         try:
-            self._threads.ask(self._begin(), CONNECT_SECONDS)
+            self._threads.ask(self._begin(), connect_seconds())
         except BaseException:
             self.close(wait=True, cancel_queued=True, stop_running=True)
             raise

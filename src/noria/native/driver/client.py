@@ -5,20 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import time
 from contextlib import closing, suppress
+from functools import partial
 from typing import Final
 
 from noria.account.jobs.search import find_jobs
 from noria.account.machines.known import NAMES_VARIABLE, import_names
-from noria.account.providers.local_network import NoNode
 from noria.account.providers.network_access import open_requester_access
 from noria.account.wallet import PASSWORD_VARIABLE, WALLET_VARIABLE, import_wallet, wallet_folder
 from noria.bindings.access import AccountAccess, ChainAccessError, InsufficientFunds
 from noria.bindings.sending import HEAD_SECONDS, TransactionSender
 from noria.jail.driver.terms import KEY_VARIABLE
-from noria.market.messages import Grant
-from noria.market.requester.inside import current_grant
+from noria.market.requester.inside import current_grant, while_granted
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import DETACHED, LIVE_STATES, JobJournal
 from noria.market.requester.lifecycle.ending import end_job
@@ -30,9 +28,6 @@ from noria.primitives.voice import tell
 
 PURSE_SECONDS: Final = 3_600.0
 """The purse follows the order within seconds. This also lets a lost branch of the chain be replayed."""
-RETRY_SECONDS: Final = 3.0
-QUIET_FAILURES: Final = 2
-"""A node that has just started needs a moment, which is not worth a line in the log."""
 
 
 class DriverNotReady(Error):
@@ -67,26 +62,17 @@ def enter() -> None:
         for row in journal.jobs():
             if row.state in LIVE_STATES:
                 journal.release(row.id)
-        asyncio.run(_prepare(grant, key, journal))
-
-
-async def _prepare(grant: Grant, key: PrivateKey, journal: JobJournal) -> None:
-    failures = 0
-    while True:
         try:
-            async with await open_requester_access(None, tell) as access:
-                import_names(access.genesis_root, os.environ.pop(NAMES_VARIABLE, ""))
-                await await_purse(access, key.address)
-                await close_old_jobs(access, key, journal)
-        except (NoNode, ChainAccessError) as error:
-            if time.time() >= grant.until:
-                raise DriverNotReady(f"the group's chain has been unavailable: {error}") from error
-            if failures == QUIET_FAILURES:
-                tell(f"the script waits for the group's chain: {error.__cause__ or error}")
-            failures += 1
-            await asyncio.sleep(RETRY_SECONDS)
-        else:
-            return
+            asyncio.run(while_granted(partial(_prepare, key, journal), tell))
+        except ChainAccessError as error:
+            raise DriverNotReady(f"the group's chain has been unavailable: {error}") from error
+
+
+async def _prepare(key: PrivateKey, journal: JobJournal) -> None:
+    async with await open_requester_access(None, tell) as access:
+        import_names(access.genesis_root, os.environ.pop(NAMES_VARIABLE, ""))
+        await await_purse(access, key.address)
+        await close_old_jobs(access, key, journal)
 
 
 async def await_purse(access: AccountAccess, account: Address, seconds: float = PURSE_SECONDS) -> None:

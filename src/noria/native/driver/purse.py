@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Literal, TypeAlias
 
 from noria.account.jobs.search import AccountJobs, find_jobs
@@ -167,7 +168,7 @@ async def lost_records(
         if driver_name(job.session_key) in known or not (job.deadline and found.assignments):
             continue
         account = driver_key(wallet, genesis, job.session_key).address
-        if await access.balance(account) or (await _all_jobs(access, account)).jobs:
+        if await access.balance(account) or (await _all_jobs(access, account, job.opened_block)).jobs:
             host = found.assignments[0].miner
             until = max(0, job.deadline - OUTER_GRACE_SECONDS)
             grant = make_grant(wallet, genesis, host, job.session_key, job.opened_block, until)
@@ -199,7 +200,7 @@ class _Settlement:
         """Send what is due, and return whether a later block will allow more."""
         # The outer job comes first. Its closing ends the grant, and so the calls that the purse pays.
         is_waiting = await self._end_outer_job()
-        found = await _all_jobs(self.access, self.key.address)
+        found = await self._drivers_jobs()
         jobs = sorted(found.jobs, key=lambda each: (each.job.state is JobState.CLOSING, -each.locked))
         try:
             states = [await _end(self.access, self.key, each.job) for each in jobs[:ENDINGS_MAX]]
@@ -219,7 +220,7 @@ class _Settlement:
         final_block = await access.finalised_number()
         wallets_final = await access.final_nonce(self.wallet.address)
         accounts_final = await access.final_nonce(account)
-        found = await _all_jobs(access, account)
+        found = await self._drivers_jobs()
         balance = await access.balance(account)
         locked = found.locked + (balance if balance > TRANSFER_GAS * await self._fee() else 0)
         if (outer := await self._outer_job()) is None:
@@ -240,6 +241,14 @@ class _Settlement:
         session = Address(record.session)
         block = record.grant.since_block
         return await search_job(self.access, self.wallet.address, session, number=record.job, block=block)
+
+    async def _drivers_jobs(self) -> AccountJobs:
+        """Find the account's jobs. The purse follows the outer job's opening on every branch, and so do they.
+
+        The grant's block is no such bound, because a group can replay all of them on a shorter branch.
+        """
+        outer = await self._outer_job()
+        return await _all_jobs(self.access, self.key.address, 0 if outer is None else outer.opened_block)
 
     async def _end_outer_job(self) -> bool:
         """Close or refund the outer job, and return whether it is not over yet."""
@@ -372,9 +381,12 @@ async def _end(access: AccountAccess, key: PrivateKey, job: Job) -> str:
     return state
 
 
-async def _all_jobs(access: AccountAccess, account: Address, *, ended: int = 0) -> AccountJobs:
+async def _all_jobs(
+    access: AccountAccess, account: Address, since_block: int = 0, *, ended: int = 0
+) -> AccountJobs:
     deadline = _deadline(SEARCH_SECONDS)
-    while (found := await find_jobs(access, account, ended=ended)).unread and _deadline(0) < deadline:
+    search = partial(find_jobs, access, account, ended=ended, since_block=since_block)
+    while (found := await search()).unread and _deadline(0) < deadline:
         pass
     return found
 

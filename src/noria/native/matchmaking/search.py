@@ -31,6 +31,7 @@ from noria.market.requester.assignment.connection import (
 )
 from noria.market.requester.confidential.enclave_search import ASKED_MAX
 from noria.market.requester.errors import NoMachine, plain_text
+from noria.market.requester.inside import RETRY_SECONDS, current_grant, grant_seconds_left
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.machine_names import machine_name
@@ -67,6 +68,11 @@ class NoNativeOffer:
     is_for_members: bool = False
     is_silent: bool = False
     is_refusal: bool = False
+
+    @property
+    def may_pass(self) -> bool:
+        """Whether a stall of the miner can explain the answer."""
+        return self.is_silent or (self.is_refusal and not self.is_for_members)
 
 
 def lacks(miner: Address, machine: NativeOffer, call: Call, unit: WorkUnit, software: Software) -> str:
@@ -213,9 +219,16 @@ class NativeSearch:
             return machine if isinstance(machine, NoNativeOffer) else MinerOffer(terms.price, machine)
 
         answers: dict[Address, MinerOffer | NoNativeOffer] = {}
-        for group in groups(list(dict.fromkeys(miners))[:ASKED_MAX]):
-            answers.update(zip(group, await asyncio.gather(*map(answer, group)), strict=True))
-        return answers
+        grant = current_grant()
+        while True:
+            for group in groups(list(dict.fromkeys(miners))[:ASKED_MAX]):
+                answers.update(zip(group, await asyncio.gather(*map(answer, group)), strict=True))
+            # A script's stalled host makes all machines seem silent, and then refuses until it has caught up.
+            own = None if grant is None else answers.get(Address(grant.host))
+            is_stalled = isinstance(own, NoNativeOffer) and own.may_pass
+            if not (is_stalled and grant_seconds_left()):
+                return answers
+            await asyncio.sleep(RETRY_SECONDS)
 
     async def is_switched_off(self, miners: Sequence[Address]) -> bool:
         """Return whether miners say that they run no native code, and none says that it would."""

@@ -16,6 +16,7 @@ from noria.light.errors import FalseProof, Unproven
 from noria.light.messages import Answer, Body, Logs, Query, Witness, decode_answer, encode_message
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.market.requester.errors import plain_text
+from noria.market.requester.inside import grant_seconds_left
 from noria.market.requester.machine_names import peer_name
 from noria.network.config import Budget
 from noria.network.discovery import peer_lists
@@ -387,4 +388,7 @@ class Nodes:
                     with suppress(AllFailed):
                         return await attempt()
                 await asyncio.sleep(STAGGER_SECONDS)
+                # A submitted script outlasts silence, so only the time in which nodes refuse counts there.
+                if not any(node.refusals for node in self.active) and grant_seconds_left():
+                    deadline = self._now() + ANSWER_SECONDS
         raise self.failure()

@@ -30,6 +30,7 @@ from noria.light.messages import (
     Headers,
     Payload,
 )
+from noria.market.requester.inside import while_granted
 from noria.market.requester.machine_names import peer_name
 from noria.network.errors import RequestRefused
 from noria.network.joining.first_checkpoint import establish
@@ -124,7 +125,7 @@ class ChainTracker:
             self._nodes.members = self._memory.members()
         self._nodes.add(self._memory.peers())
         self._nodes.start(self._follow)
-        await self._catch_up()
+        await while_granted(self._catch_up, self._nodes.warn)
         self._tasks.spawn(self._keep_anchored())
         await self.current()
 
@@ -143,7 +144,7 @@ class ChainTracker:
         if self._waking is None or self._waking.done():
             self._nodes.wake()
             self._serving.clear()
-            self._waking = self._tasks.spawn(self._catch_up())
+            self._waking = self._tasks.spawn(while_granted(self._catch_up, self._nodes.warn))
         await asyncio.shield(self._waking)
 
     async def _catch_up(self) -> None:
@@ -179,6 +180,9 @@ class ChainTracker:
 
     async def current(self) -> HeaderChain:
         """Return the best branch, or raise `ChainAccessError` if it is stale or cannot be trusted."""
+        return await while_granted(self._current, self._nodes.warn)
+
+    async def _current(self) -> HeaderChain:
         await self.wake()
         await _until(self._is_current, STALE_SECONDS)
         if self._is_current():

@@ -16,6 +16,7 @@ from noria.bindings.miner_list import PAGE, read_miner_addresses
 from noria.market.messages import Ask, MalformedWorkMessage, Quote, activity_digest
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable, WorkTransport
 from noria.market.requester.errors import MinersUnreachable, NoMiners, first_of, plain_text
+from noria.market.requester.inside import current_grant
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import hiring_terms
@@ -69,7 +70,7 @@ class ClientDraw:
         self._market = LiveMarket(access, transport, config.protocol)
         self._rules = config.draw
         self._plan = config.plan
-        self._is_patient = config.patience > PATIENCE_SECONDS
+        self._is_patient = config.patience > PATIENCE_SECONDS or current_grant() is not None
         self._warn = warn
         # Most of a group's machines may sleep in every night, and its users trust its members. A user who
         # asks for a confidence does not, and that number assumes a draw among all miners.

@@ -88,6 +88,12 @@ class JobEscrow:
         self._refilling = asyncio.Lock()
         self._limit_vouchers()
 
+    def on_opened(self, budget: int) -> None:
+        """Take the budget of the first opening, which may have been chosen again."""
+        self.granted = self.held = budget
+        self._budget.set_total(budget)
+        self._limit_vouchers()
+
     def adopt(self, parked: ParkedJob, granted: int | None) -> None:
         """Count the vouchers of earlier processes. See `JobLifecycle.adopt`."""
         for channel in parked.channels:

@@ -25,6 +25,7 @@ from noria.market.requester.errors import (
     NotFunded,
     OpeningReverted,
 )
+from noria.market.requester.inside import current_grant
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, OpenedJob
 from noria.market.requester.journal import JobJournal, JournalError
@@ -186,9 +187,15 @@ class JobLifecycle(Generic[A]):
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a group's job waits for its opening or for lost money. That wait has its own limit."""
+        """Whether a group's job waits for its opening, lost money or its host. That has its own limit."""
         is_lost = self._tracker.is_missing and is_in_group(self.chain.access)
-        return is_lost or self._opener.is_waiting or self.escrow.patience.is_waiting
+        return is_lost or self._opener.is_waiting or self.escrow.patience.is_waiting or self._is_cut_off
+
+    @property
+    def _is_cut_off(self) -> bool:
+        """Whether a submitted script reaches none of the job's miners, as while its host is silent."""
+        ready = [each.channel.is_ready for each in self.roster.current if not each.channel.is_over]
+        return bool(ready) and not any(ready) and current_grant() is not None
 
     @property
     def excused_at(self) -> float:
@@ -357,6 +364,7 @@ class JobLifecycle(Generic[A]):
         await self._opener.open(self.config.plan)
         if self._tracker.opened is None:
             return
+        self.escrow.on_opened(self._opener.budget)
         if self._opener.repeated_since is not None:
             self.vouchers.has_one_opening = False
         LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)

@@ -23,6 +23,7 @@ from noria.market.requester.errors import (
     OpeningOverdue,
     OpeningReverted,
 )
+from noria.market.requester.inside import grant_seconds_left
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan, OpenedJob
 from noria.market.requester.journal_writer import JournalWriter
@@ -45,6 +46,8 @@ class JobOpener:
 
     Attributes
     ----------
+    budget
+        The wei of the latest opening.
     may_come
         Whether a block may have or may still include an opening, which locks the budget.
     is_waiting
@@ -64,12 +67,14 @@ class JobOpener:
         ended: asyncio.Event,
         warn: Callable[[str], None],
     ) -> None:
+        self.budget = config.plan.budget
         self.may_come = False
         self.is_waiting = False
         self.repeated_since: int | None = None
         self.patience = Patience(chain, config.patience, warn, AWAITS_OPENING)
         self._chain = chain
         self._key = config.session_key.address
+        self._choose_plan = config.choose_plan
         self._tracker = tracker
         self._writer = writer
         self._ended = ended
@@ -87,7 +92,7 @@ class JobOpener:
         """
         self.may_come = self.may_come or self._tracker.opened is not None
         if not is_in_group(access := self._chain.access):
-            await self._send(plan)
+            await self._send_in_turn(plan)
             return
         self.is_waiting = True
         try:
@@ -100,7 +105,7 @@ class JobOpener:
         if isinstance(error, FundingUnknown):
             return inf
         if isinstance(error, OpeningOverdue | NoMiners | ChainAccessError):
-            return FIRST_OPENING_SECONDS if self._tracker.opened is None else inf
+            return FIRST_OPENING_SECONDS + grant_seconds_left() if self._tracker.opened is None else inf
         # A refusal is final, unless a lost transaction or the wallet's other job can explain it.
         is_explained = self.may_come or (self._was_funded and isinstance(error, NotFunded))
         return REFUSED_SECONDS if is_explained and self._repetitions < LOST_OPENINGS_MAX else 0.0
@@ -119,15 +124,29 @@ class JobOpener:
             if self._repetitions == LOST_OPENINGS_MAX:
                 raise JobNotOpened("the chain keeps losing the job: see `noria status`, and run it again")
             chain.forget_transactions()
-        if await chain.fund(plan.budget) < plan.budget:
-            raise FundingUnknown("the wallet's money has not arrived")
-        self._was_funded = True
-        try:
-            await self._send(plan)
-        except OpeningReverted:
-            if not self.may_come or (smaller := await self._without_lost_miners(plan)) == plan:
-                raise
-            await self._send(smaller)
+        await self._send_in_turn(plan)
+
+    async def _send_in_turn(self, plan: JobPlan) -> None:
+        """Fund and send an opening. The wallet's other programs may have spent what the plan counts on."""
+        chain = self._chain
+        is_group = is_in_group(chain.access)
+        async with chain.turn(self._ended.is_set):
+            if self._ended.is_set():
+                return
+            if self._choose_plan is not None:
+                plan = await self._choose_plan()
+            self.budget = plan.budget
+            if is_group and await chain.fund(plan.budget) < plan.budget:
+                raise FundingUnknown("the wallet's money has not arrived")
+            self._was_funded = True
+            try:
+                await self._send(plan)
+            except OpeningReverted:
+                if not (is_group and self.may_come):
+                    raise
+                if (smaller := await self._without_lost_miners(plan)) == plan:
+                    raise
+                await self._send(smaller)
 
     async def _is_on_chain(self) -> bool:
         if self._tracker.opened is not None:

@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeVar
 
 from noria.bindings.access import ChainAccessError, Head
 from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
+from noria.market.requester.inside import current_grant
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.primitives.concurrency.background import loop_time, race
 from noria.primitives.voice import Once
@@ -22,6 +23,8 @@ RETRY_SECONDS: Final = 5.0
 """The first pause after a failure."""
 RETRY_SECONDS_MAX: Final = 300.0
 """The pause doubles up to this, because each unconfirmed payment counts against the allowance."""
+DRIVER_RETRY_SECONDS_MAX: Final = 20.0
+"""A submitted script asks no sponsor, and should soon notice the refund of its other step."""
 WAIT_SECONDS: Final = 7 * 86_400.0
 """How long calls wait for a sponsor that does not answer. Its machine may be off for a week's holiday."""
 AWAITS_MONEY: Final = "calls that lack money wait, and the job keeps asking for it"
@@ -172,4 +175,5 @@ def wait_seconds(patience: float) -> float:
 
 def next_pause(seconds: float) -> float:
     """Return the pause that follows one of `seconds`, which is 0 before the first."""
-    return min(max(RETRY_SECONDS, 2 * seconds), RETRY_SECONDS_MAX)
+    most = RETRY_SECONDS_MAX if current_grant() is None else DRIVER_RETRY_SECONDS_MAX
+    return min(max(RETRY_SECONDS, 2 * seconds), most)

@@ -8,6 +8,7 @@ other failure they wait, and `Patience` tries again.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from math import inf
 from typing import Final
 
@@ -142,7 +143,9 @@ class AutomaticTopUps:
             return
         self._attempted_wei, ample = self._due
         try:
-            await self._top_up(await self._obtain(self._attempted_wei, ample))
+            # A driver's top-up may empty the purse. Any other may wait for a sponsor, and hold up openings.
+            async with nullcontext() if self.keeps_reserve else self._chain.turn(bool):
+                await self._top_up(await self._obtain(self._attempted_wei, ample))
         finally:
             self._refusal = ""
             self._refused_wei = 0

@@ -1,4 +1,4 @@
-"""Close lingering jobs early, because a payment needs their money.
+"""Share a wallet among programs: take turns, and close lingering jobs if a payment needs their money.
 
 A refused transaction is never signed again, because a node could include both versions. So the money must be
 free before the signature. While a job lingers, an account's payments therefore take turns, and each waits for
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from typing import Final
@@ -33,6 +33,8 @@ PENDING_SECONDS: Final = 30.0
 REFUND_SECONDS: Final = 60.0
 """Time for closing jobs and receiving their refunds."""
 BLOCK_SECONDS: Final = 5.0
+TURN_SECONDS: Final = 120.0
+"""Dozens of openings fit in this time. A program that has waited for so long goes on without its turn."""
 TURN_POLL_SECONDS: Final = 0.05
 
 
@@ -53,17 +55,32 @@ async def unlocking(
 
     A failure is only logged: the payment that follows reports what it lacks.
     """
-    if not _locking_jobs(access, key.address):
+    if not locking_jobs(access, key.address):
         yield
         return
     limit_seconds = PENDING_SECONDS + REFUND_SECONDS + 3 * confirmation_wait_seconds(access)
-    async with _turn(key.address, limit_seconds):
+    async with _turn(key.address.hex(), limit_seconds):
         try:
             async with asyncio.timeout(limit_seconds):
                 await _free(access, parameters, key, needed)
         except (ChainAccessError, JournalError, TimeoutError) as error:
             reason = str(error) or "no refund came in time"
             LOGGER.warning("a lingering job still locks its budget: %s", reason)
+        yield
+
+
+@asynccontextmanager
+async def wallet_turn(
+    access: AccountAccess, account: Address, gives_up: Callable[[], bool] = bool
+) -> AsyncIterator[None]:
+    """Keep the wallet's other programs on this machine from counting on the money that this one locks.
+
+    Stay inside from reading the balance until the payment's block. The wait ends early if `gives_up`.
+    """
+    async with _turn(f"{account.hex()}.{access.genesis_root[:8].hex()}", TURN_SECONDS, gives_up):
+        # The last holder may have died before its block, or have seen that block before this process.
+        if not gives_up() and (sent := await access.nonce(account)) > await access.mined_nonce(account):
+            await let_payments_pass(access, account, sent)
         yield
 
 
@@ -79,20 +96,26 @@ async def let_payments_pass(access: AccountAccess, account: Address, below_nonce
                 await access.wait_head(block, BLOCK_SECONDS)
 
 
-def _locking_jobs(access: AccountAccess, account: Address) -> list[StoredJob]:
+def locking_jobs(access: AccountAccess, account: Address) -> list[StoredJob]:
+    """Return the account's `lingered_jobs` on this chain."""
     return [each for each in lingered_jobs(account) if each.chain == access.genesis_root]
 
 
 @asynccontextmanager
-async def _turn(account: Address, limit_seconds: float) -> AsyncIterator[None]:
-    """Exclude the account's other payments in all processes. One that is stuck holds up none for ever."""
+async def _turn(name: str, limit_seconds: float, gives_up: Callable[[], bool] = bool) -> AsyncIterator[None]:
+    """Exclude the others with this name in all processes. One that is stuck holds up none for ever."""
     journal = journal_path()
+    path = journal.with_name(f"{journal.name}.{name}.lock")
     with ExitStack() as stack:
-        with suppress(OSError, TimeoutError):
-            file = stack.enter_context(journal.with_name(f"{journal.name}.{account.hex()}.lock").open("a"))
-            async with asyncio.timeout(limit_seconds):
-                while not try_lock(file):
-                    await asyncio.sleep(TURN_POLL_SECONDS)
+        with suppress(OSError):
+            file = stack.enter_context(path.open("a"))
+            try:
+                async with asyncio.timeout(limit_seconds):
+                    while not (try_lock(file) or gives_up()):
+                        await asyncio.sleep(TURN_POLL_SECONDS)
+            except TimeoutError:
+                # A suspended program, or the forked child of a dead one, would delay all later ones too.
+                path.unlink()
             stack.callback(release_lock, file)
         yield
 
@@ -105,7 +128,7 @@ async def _free(access: AccountAccess, parameters: Mapping[str, int], key: Priva
         return
     chain = JobContract(access, TransactionSender(access, key))
     with closing(JobJournal()) as journal:
-        jobs = _locking_jobs(access, key.address)
+        jobs = locking_jobs(access, key.address)
         left = [replace(each, is_alive=False) for each in jobs if journal.release(each.id)]
         while left:
             block = (await access.head()).number
