@@ -167,7 +167,7 @@ class ProjectWriter:
     def close(self) -> None:
         """Let the new names survive a power cut."""
         self._writer.close(names_removals=False)
-        folders = {root / each for root, name in self._folders for each in (name, *Path(name).parents)}
+        folders = {root / each for root, name in self._folders for each in (Path(name), *Path(name).parents)}
         for folder in filter(Path.is_dir, folders):
             sync_folder(folder)
 
