@@ -358,11 +358,10 @@ def main() -> None:
         else:
             variables = stack.enter_context(group(Path(home)))
         run = Run(variables, options.quick, not options.local_network, options.rows)
-        for name in options.only:
-            title, measure = TABLES[name]
-            rows = measure(run)
-            section = "entrances" if name == "targets" else f"entrances-{name}"
-            publish(section, [target_table(title, rows)], [verdict(rows)], record=options.record)
+        found = {title: measure(run) for name, (title, measure) in TABLES.items() if name in options.only}
+    tables = [target_table(title, rows) for title, rows in found.items()]
+    notes = [verdict([each for rows in found.values() for each in rows])]
+    publish("entrances", tables, notes, record=options.record)
 
 
 if __name__ == "__main__":
