@@ -238,6 +238,10 @@ def test_a_lock_of_pixi_gives_its_own_files(forge, monkeypatch):
     )
     assert lock_of("pixi.lock") == (line, f"pip/b-1.0-py3-none-any.whl#{'ab' * 32}")
     assert not forge.requests
+    text = Path("pixi.lock").read_text()
+    Path("local.lock").write_text(text.replace(wheel, "./").replace(f"  sha256: {'ab' * 32}\n", ""))
+    with pytest.raises(InvalidOption, match=r"has '(-e )?\./?'"):
+        lock_of("local.lock")
     monkeypatch.setenv("CONDA_SUBDIR", "linux-aarch64" if SUBDIR == "linux-64" else "linux-64")
     with pytest.raises(InvalidOption, match="pixi workspace platform add"):
         lock_of("pixi.lock")

@@ -245,7 +245,10 @@ def pixi_packages(text: str, subdir: str) -> dict[str, Any]:
     )
     found = []
     for each in environment.packages(platforms[0]) or () if environment and platforms else ():
-        sha256 = (each.hashes and each.hashes.sha256) or b""
+        sha256 = b""
+        # The library raises this for a package without hashes, such as a local one.
+        with suppress(AttributeError):
+            sha256 = (each.hashes and each.hashes.sha256) or b""
         found.append((isinstance(each, rattler.PypiLockedPackage), each.location, sha256.hex()))
     return {"locked": found}
 
