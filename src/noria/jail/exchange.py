@@ -166,8 +166,8 @@ class Exchange:
 
         The jail is then ready for the next call, unless the call has failed and has files to return.
         """
-        # A command's payload is only for the node.
-        payload = payload[:0] if self._call.command else payload
+        # The rest of a command's payload is only for the node.
+        payload = payload[: self._call.input_bytes] if self._call.command else payload
         checkpoint = self._call.checkpoint_path
         work = self._call.folder or WORK
         env = dict(self._call.env) | ({VARIABLE: f"{work}/{checkpoint}"} if checkpoint else {})

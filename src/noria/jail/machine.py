@@ -241,7 +241,7 @@ class Machine:
         runner = call.python, call.packages, builds, call.env, call.checkpoint, call.connect, bootstrap
         is_local = self.settings.trusts_calls
         has_own_jail = driver or call.gpus or (call.outputs and not call.project)
-        is_alone = has_own_jail or call.connect or call.returns_files_on_failure
+        is_alone = has_own_jail or call.input_bytes or call.connect or call.returns_files_on_failure
         joined = None if is_alone else JoinedRun.of(rest, folder, on_log, is_local=is_local)
         restarts = CallRestarts(joined.log if joined else on_log, is_local=is_local)
         kind = (

@@ -295,7 +295,8 @@ class Worker:
             if self.child:
                 os.kill(self.child, signal.SIGCONT)
             else:
-                self.fork(order["command"], dict(order["env"]))
+                with self.standard_input(order["length"]) if order["command"] else nullcontext():
+                    self.fork(order["command"], dict(order["env"]))
             self.beat()
             if not order["command"]:
                 self.pass_payload(order["length"])
@@ -385,6 +386,24 @@ class Worker:
             for thread in ["0", *(os.listdir(f"/proc/{self.child}/task") if self.child else ())]:
                 with suppress(OSError):
                     os.sched_setaffinity(int(thread), cores)  # type: ignore[attr-defined, unused-ignore]
+
+    @contextmanager
+    def standard_input(self, length: int) -> Iterator[None]:
+        """Receive a command's input, and let only the process that starts meanwhile inherit it."""
+        if not length:
+            yield
+            return
+        import tempfile
+
+        empty = os.dup(0)
+        with tempfile.TemporaryFile(dir="/tmp") as file:
+            for at in range(0, length, FRAME_BYTES_MAX):
+                file.write(receive(self.node, min(FRAME_BYTES_MAX, length - at)))
+            file.seek(0)
+            os.dup2(file.fileno(), 0)
+        yield
+        os.dup2(empty, 0)
+        os.close(empty)
 
     def fork(self, command: list[str], env: dict[str, str]) -> None:
         """Start the command, or the runner if it is empty. Only that process gets the variables `env`."""

@@ -39,7 +39,7 @@ from noria.jail.folder import escaped
 from noria.jail.protocol.calls import Call
 from noria.jail.protocol.hints import JailHints
 from noria.market.requester.scheduling.lot import SeatLot
-from noria.market.requester.units import Part
+from noria.market.requester.units import Part, make_part
 from noria.native.bootstrap.builds import pack_builds
 from noria.native.bootstrap.calls import CHUNK_BYTES_MAX
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE
@@ -70,6 +70,7 @@ from noria.work.carried.lookup_guest import sent_name
 if TYPE_CHECKING:
     from noria.client.resume.record import ResultRecord
     from noria.client.resume.tier import ResumeTier
+    from noria.native.commands.checks import CommandCheck
     from noria.native.detached.thread import DetachedThread
     from noria.native.project.frozen import FrozenProject
     from noria.native.project.observed_history import ProjectHistory
@@ -98,7 +99,8 @@ class NativeBackend:
         self.workers = workers
         self.zone: tuple[str, ...] | None = None
         """The time zone of commands, if it is not that of this process. See `command_zone`."""
-        self.is_command_line = False
+        self.command_line: CommandCheck | None = None
+        """What the commands get beside their words, if they come from the command line."""
         self._packages = PackageOption(native._builder.origins, is_local=isinstance(job, LocalJob))
         self.detached: DetachedThread | None = None
         """The job if it is detached. A map then hands over all its units at once, so the user can leave."""
@@ -320,13 +322,16 @@ class NativeBackend:
         call = self._model_variables.added_to(
             self._header(record, command=command, project=files.roots), files.models
         )
-        check_slurm_scripts(call, files, self.native.files.current.path, is_command_line=self.is_command_line)
+        base = self.native.files.current.path
+        given = self.command_line
+        check_slurm_scripts(call, files, base, is_command_line=given is not None)
         # A conda environment has its own Python, and a submitted script has chosen its packages.
         has_own = call.conda or call.driver
-        imported = (
-            frozenset[str]() if has_own else imported_by(command, files, self.native.files.current.path)
-        )
+        script = given.script_of(command) if given else {}
+        imported = frozenset[str]() if has_own else imported_by(command, files, base, script)
         call = self._packages.added_to(call, imported)
+        if given is not None:
+            call = given.applied_to(call, files, self.native.project.source)
         zone = self._zone_of(call)
         # Replicas must agree, although their machines may know a zone differently.
         hinted = zone if self.native.options.replicas in (None, 1) else ()
@@ -334,6 +339,8 @@ class NativeBackend:
         if call.packages:
             hints = self._packages.builds(imported) + hints
         parts = (Part(hints, None),) if hints else ()
+        if given is not None and given.input:
+            parts = make_part(given.input), *parts
         output = self.native.files.output
         future = NativeFuture(
             command[0],
@@ -346,7 +353,7 @@ class NativeBackend:
         future.resumed = resumed
         future.expects_zone = bool(zone)
         label = label or " ".join(command)[:200]
-        join = self._join(future, call, hints)
+        join = None if call.input_bytes else self._join(future, call, hints)
         return self._queue(future, record, call, parts, files, command[0], label, join=join)
 
     def clear(self) -> None:

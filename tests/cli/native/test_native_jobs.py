@@ -136,11 +136,13 @@ def test_a_single_command_exits_with_its_status() -> None:
     assert_one_line_error(outcome, 12)
     assert "time limit of 1 s" in outcome.stderr
     assert "standard input" not in outcome.stderr
-    piped = subprocess.run(
-        [*NORIA, *RUN, "--", "no-such-program"], input="1\n", capture_output=True, text=True
-    )
-    assert piped.stderr.count("does not get this standard input") == 1
-    assert_one_line_error(piped, 1, "no-such-program")
+    assert_one_line_error(noria(*RUN, "--", "no-such-program"), 1, "no-such-program")
+
+
+def test_a_command_gets_a_long_standard_input() -> None:
+    data = bytes(range(256)) * 10_000
+    piped = subprocess.run([*NORIA, *RUN, "--", "cat"], input=data, capture_output=True)
+    assert piped.stdout == data
 
 
 @pytest.mark.skipif(shutil.which("blender") is None, reason="Blender is not installed")

@@ -9,6 +9,7 @@ import pytest
 
 from noria.batch.inputs.errors import InputError
 from noria.batch.native.lines import Line, plan_lines
+from noria.native.commands.checks import CommandCheck
 from noria.native.commands.variables import CommandVariables
 from noria.primitives.errors import BadArgument
 
@@ -24,7 +25,9 @@ def plan(command: str, *lists: list[str], variables: tuple[str, ...] = ()) -> li
     for number, items in enumerate(lists):
         Path(f"list{number}").write_text("\0".join([*items, ""]))
     names = [f"list{number}" for number in range(len(lists))]
-    return plan_lines(shlex.split(command), names, is_null_separated=True, variables=variables)
+    return plan_lines(
+        shlex.split(command), names, is_null_separated=True, check=CommandCheck(variables=variables)
+    )
 
 
 @pytest.mark.parametrize(
@@ -157,6 +160,7 @@ def test_a_shell_reads_a_line_only_if_the_user_asks() -> None:
     for command in "sh -c 'if eval e {}; then :; fi'", "bash -c '. <(e {})'", """env -S 'sh -c "e {}"'""":
         with pytest.raises(BadArgument, match="pass it as an argument"):
             plan(command, ["a;b"])
+    Path("run.sh").touch()
     assert plan("bash run.sh -c x{}", ["a b"])[0].words[-1] == "xa b"
     for command in "{}", "'echo {} | wc'":
         with pytest.raises(BadArgument, match="write -- sh -c '"):

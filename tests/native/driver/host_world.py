@@ -113,6 +113,7 @@ class HostWorld(World):
         start=("sh", "-c"),
         keeps_files=False,
         env=(),
+        data=b"",
         **changes,
     ):
         """Order a shell script as a driver. Return the requester, and the refusal if there is one."""
@@ -136,9 +137,12 @@ class HostWorld(World):
             "driver": terms.driver_name(session.address),
             "memory_bytes": GIB // 4,
             "seconds": 3720,
+            "input_bytes": len(data),
         } | changes
         made = Call(**{"cores": 1, "nonce": b"", "folder": PLACE} | fields)
-        unit = boss.unit(0, pack_header(made), limit=made.fuel_limit, folder=source.folder.id)
+        unit = boss.unit(
+            0, *filter(None, (pack_header(made), data)), limit=made.fuel_limit, folder=source.folder.id
+        )
         answer = await self.miner.ask(Order(job, 0, [unit], boss.voucher(RICH)))
         return boss, answer.refused[0].message if answer.refused else ""
 

@@ -10,8 +10,18 @@ from pathlib import Path
 import pytest
 
 from noria import SlurmLinesIgnored
+from noria.jail.usage import TOO_MUCH, disk_bytes
 from noria.native.project.disk import ProjectDisk
-from noria.operate.submitted.project import NO_LEAVING, NO_RESUME, NO_SLURM, OWN_PYTHON, Project, read_project
+from noria.operate.submitted.project import (
+    BACKGROUND,
+    LEVELS_MAX,
+    NO_LEAVING,
+    NO_RESUME,
+    NO_SLURM,
+    OWN_PYTHON,
+    Project,
+    read_project,
+)
 from noria.operate.submitted.sending import ScriptOptions
 from noria.primitives.differences import Allowed
 from noria.primitives.errors import BadArgument
@@ -115,6 +125,9 @@ def test_files_admits_a_link_and_a_secret(tmp_path: Path) -> None:
         ({".hidden/a.sh": ""}, [".hidden/a.sh"], "would not be sent"),
         ({}, ["sh main.py"], "separate its words"),
         ({}, ["SEED=1", "main.py"], "--env"),
+        ({}, ["bash"], "needs a script"),
+        ({}, ["echo", ":::", "a"], "GNU parallel"),
+        ({"job.sh": "conda activate study"}, ["job.sh"], "add --conda"),
         ({"notes.txt": "a"}, ["./notes.txt"], "no #! line"),
         ({"main.py": 'print("a"'}, ["main.py"], "syntax error.*line 1"),
         ({"main.py": "return"}, ["python3", "-u", "main.py"], "syntax error"),
@@ -192,6 +205,46 @@ def test_a_script_for_bash_prints_what_it_does_at_home(tmp_path: Path, line: str
     assert found.warnings == []
 
 
+def test_only_the_sent_copies_of_scripts_get_unix_line_ends(tmp_path: Path) -> None:
+    content = {
+        "job.sh": "\ufeff#!/bin/bash\r\n. ./settings\r\nwc -c a.csv sample.sh\r\nbash $STEP.sh\r\n./tool\r\n",
+        "settings": "STEP=computed\r\n",
+        "computed.sh": "echo one \\\r\n two\r\n",
+        "tool": "#!/usr/bin/env python3\r\nprint(3)\r\n",
+        "a.csv": "a\r\n",
+        "sample.sh": "a\r\n",
+    }
+    found = project(home := tmp_path / "home", content, ["job.sh"])
+    (host := tmp_path / "host").mkdir()
+    for entry in found.source.folder.entries:
+        (host / entry.path).write_bytes(b"".join(map(found.source.read, entry.chunks)))
+        (host / entry.path).chmod(0o755)
+    printed = subprocess.check_output(found.command, cwd=host, text=True)
+    assert printed == "3 a.csv\n3 sample.sh\n6 total\none two\n3\n"
+    assert {name: (home / name).read_bytes().decode() for name in content} == content
+
+
+@pytest.mark.parametrize(("program", "code"), [("bash", "python -m xlrd\r\n"), ("python", "import xlrd\n")])
+def test_a_script_on_standard_input_gets_its_packages(tmp_path: Path, program: str, code: str) -> None:
+    found = read_project(tmp_path, [program], (), (), standard_input=code.encode())
+    assert found.input.decode() == code.replace("\r", "")
+    assert [pin.partition("==")[0] for pin in found.packages] == ["xlrd"]
+
+
+def test_a_script_that_leaves_a_process_running_is_told_of_the_cost(tmp_path: Path) -> None:
+    assert project(tmp_path, {"a.sh": "nohup make > log 2>&1 &\n"}, ["a.sh"]).warnings == [BACKGROUND]
+    assert project(tmp_path, {"a.sh": "make &\nmake &&\nwait\n"}, ["a.sh"]).warnings == []
+
+
+def test_a_project_is_refused_exactly_if_it_is_too_deep_for_a_host(tmp_path: Path) -> None:
+    base = tmp_path / "project"
+    assert len(sent(project(base, {"d/" * LEVELS_MAX + "x": ""}))) == 2
+    assert disk_bytes([tmp_path]) < TOO_MUCH
+    with pytest.raises(BadArgument, match="more than 127 levels"):
+        project(base, {"d/" * LEVELS_MAX + "d/x": ""})
+    assert disk_bytes([tmp_path]) == TOO_MUCH
+
+
 def test_a_compiled_program_runs_by_itself(tmp_path: Path) -> None:
     shutil.copy("/bin/echo", tmp_path / "my tool")
     found = project(tmp_path, {}, ["./my tool", "a"])
@@ -214,7 +267,9 @@ def test_a_variable_is_sent_or_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, text: str
 ) -> None:
     monkeypatch.setenv("SEED", "42")
-    [warning] = project(tmp_path, {name: text}, [name]).warnings
+    [warning] = project(tmp_path, {name: text}).warnings
+    with pytest.raises(BadArgument, match="--env SEED"):
+        project(tmp_path, {}, [name])
     assert warning.endswith("does not get: SEED. Send each that it needs, as with --env SEED")
     found = read_project(tmp_path, [name], (), (), ["SEED", "MODE=a=b", "EMPTY="])
     assert (found.variables, found.warnings) == ({"SEED": "42", "MODE": "a=b", "EMPTY": ""}, [])

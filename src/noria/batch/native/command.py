@@ -9,12 +9,14 @@ from pathlib import Path
 
 from noria.batch.halt import When
 from noria.batch.native.lines import Line
+from noria.native.commands.checks import CommandCheck
 from noria.native.commands.packages import pinned_versions
 from noria.native.commands.variables import CommandVariables
 from noria.native.conda.lock_files import LockedEnvironment
 from noria.native.connections.option import owner_list
 from noria.native.dependencies.requirements import PackageResolver
 from noria.native.limits import NativeCallOptions
+from noria.primitives.hashes import blake3
 
 
 @dataclass(frozen=True)
@@ -51,6 +53,8 @@ class NativeCommand:
         Whether and how the first failure ends the run.
     detach
         The time for which the calls go on without the command, such as ``"3d"``.
+    check
+        The check that the command has passed, with its standard input and the copies of its scripts.
     """
 
     template: Sequence[str]
@@ -67,6 +71,7 @@ class NativeCommand:
     is_local: bool = False
     halt: When | None = field(default=None, kw_only=True)
     detach: str | None = field(default=None, kw_only=True)
+    check: CommandCheck = field(default_factory=CommandCheck, kw_only=True)
 
     @property
     def connect(self) -> tuple[str, ...]:
@@ -75,8 +80,9 @@ class NativeCommand:
 
     @property
     def environment_id(self) -> str:
-        """What tells the results of another conda environment or other variables apart."""
-        return self.conda.digest + self.variables.digest
+        """What tells the results of another conda environment, other variables or another input apart."""
+        data = self.check.input
+        return self.conda.digest + self.variables.digest + (blake3(data).hex() if data else "")
 
     @cached_property
     def pins(self) -> tuple[str, ...]:

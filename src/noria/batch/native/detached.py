@@ -55,7 +55,7 @@ DIFFERENCES: Final = {
     "pins": "other --packages",
     "labels": "other --labels",
     "options": "other limits or options for each call",
-    "conda": "other --env, or another environment of --conda",
+    "conda": "other --env, or another environment of --conda, or another standard input",
 }
 
 

@@ -6,12 +6,10 @@ import hashlib
 import io
 import itertools
 import math
-import os
 import re
-import shlex
 import sys
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -21,9 +19,9 @@ from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
 from noria.batch.native.placeholders import CommandTemplate
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.batch.unit_io import STDIO
-from noria.jail.protocol.calls import MEMORY_BYTES_MIN, Call, pack_header
-from noria.native.commands.variables import refuse_missed
-from noria.primitives.errors import BadArgument, bad_argument
+from noria.native.commands.checks import CommandCheck, check_words
+from noria.native.commands.shell_scripts import SHELL_SUFFIXES
+from noria.primitives.errors import BadArgument
 
 PLACEHOLDER: Final = "{}"
 _PADDING: Final = " \t\n\xa0\ufeff\x1a"
@@ -67,36 +65,28 @@ def plan_lines(
     reporter: BatchReporter = QUIET,
     *,
     is_null_separated: bool = False,
-    variables: Container[str] = (),
+    check: CommandCheck | None = None,
 ) -> list[Line]:
-    """Return all calls, given the names of their `variables`. The last list varies fastest.
+    """Return all calls, once they have passed the `check`. The last list varies fastest.
 
     Raise `BadArgument` or `InputError` if a call could not be sent, or would not do what its user means.
     """
-    if not template[0]:
-        raise BadArgument("the command is empty: write it after --")
+    check = check or CommandCheck()
+    check_words(template, check.base)
     if map_files.count(STDIO) > 1:
         raise BadArgument("only one --map can read standard input: save the other list in a file")
-    if not {":::", "::::"}.isdisjoint(template) and "parallel" not in map(os.path.basename, template):
-        raise BadArgument("only GNU parallel reads ::: lists: give each list as a file, with --map FILE")
-    lines, code = [Line()], [*template]
+    lines, code = [Line()], []
     if map_files:
         filler = CommandTemplate(template, len(map_files))
         lines = list(_combine(filler, [_read(name, encoding, is_null_separated) for name in map_files]))
         # A line that is only text names no variable, but it may name a script.
-        code += (text for line in lines if (text := line.text) and (filler.runs_lines or text[-3:] == ".sh"))
+        named = (line for line in lines if filler.runs_lines or str(line.text).endswith(SHELL_SUFFIXES))
+        code = [" ".join(line.words) for line in named]
     elif any(PLACEHOLDER in word for word in template):
         reporter.warn("the command gets {} as it stands: add --map FILE if its lines should replace that")
     for line in lines:
-        program = (command := line.command(template))[0]
-        first, space, _ = program.strip().partition(" ")
-        # A program that only the miners have may lie in a folder with a space in its name.
-        if space and not os.path.lexists(program) and (first[0] != "/" or os.path.isfile(first)):  # noqa: PTH113
-            remedy = f"sh -c {shlex.quote(' '.join(template)):.200}"
-            raise BadArgument(f"no shell reads {program!r:.100}: write -- {remedy}")
-        with bad_argument(ValueError, prefix=f"{line} cannot be sent: "):
-            pack_header(Call(1, MEMORY_BYTES_MIN, 1, bytes(32), command))
-    refuse_missed(code, variables)
+        check_words(line.command(template), check.base, str(line))
+    check.run(template, code, is_own_python=not check.has_conda)
     return lines
 
 

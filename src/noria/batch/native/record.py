@@ -73,7 +73,9 @@ def difference_of(earlier: SavedRun | None, run: SavedRun) -> str:
         lost = [pin for pin in earlier.packages if pin not in run.packages]
         return f"from --packages with {', '.join(lost)[:300]}" if lost else "from fewer --packages"
     if earlier.conda != run.conda:
-        return "from other --env, or another lock of --conda" if earlier.conda else "without --conda or --env"
+        if not earlier.conda:
+            return "without --conda or --env, and without standard input"
+        return "from other --env, or another lock of --conda, or another standard input"
     return "from other --files, or from before a change to them"
 
 

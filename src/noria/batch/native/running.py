@@ -168,7 +168,7 @@ def command_executor(
     """Connect an executor whose calls get the command's files. Its job opens with the first of them."""
     with job.executor(partial(_connect, job, command, store)) as executor:
         backend = executor._backend
-        backend.is_command_line = True
+        backend.command_line = command.check
         files = backend.native.files
         if store is not None:
             backend.zone = store.zone

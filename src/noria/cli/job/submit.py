@@ -100,14 +100,19 @@ async def submit(
     """
     from noria.account.wallet import open_wallet
     from noria.cli.job.submitted import farewell
+    from noria.native.commands.checks import INPUT_NAME, script_word
+    from noria.native.commands.standard_input import NOT_SENT, has_unread_input, read_input
     from noria.operate.submitted.project import read_project
     from noria.operate.submitted.sending import ScriptOptions, Submission
 
     warnings.showwarning = show_warning
     options = replace(ScriptOptions.parse(on, budget, time_limit, memory), keeps_files=keep_files)
     submission = Submission(options, note, warn)
+    data = read_input(is_needed=script_word(argv) == INPUT_NAME)
+    if not data and has_unread_input():
+        warn(NOT_SENT)
     project = read_project(
-        Path.cwd(), argv, files or (), comma_separated(packages), env or (), conda, parse_allow(allow)
+        Path.cwd(), argv, files or (), comma_separated(packages), env or (), conda, parse_allow(allow), data
     )
     for line in project.lines:
         note(line)

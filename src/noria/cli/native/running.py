@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import fcntl
 import sys
-import termios
 import warnings
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
-from typing import Final
+from pathlib import Path
 
 from noria.batch.folder import with_writes_flags
 from noria.batch.halt import When
@@ -27,15 +24,13 @@ from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import comma_separated
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
+from noria.native.commands.checks import INPUT_NAME, CommandCheck, script_word
+from noria.native.commands.standard_input import NOT_SENT, has_unread_input, read_input
 from noria.native.commands.variables import CommandVariables, parse_variables
 from noria.native.conda import CondaLocks, source_of
 from noria.native.limits import NativeCallOptions, kept_paths
 from noria.node.logs import configure_logging
 from noria.primitives.errors import BadArgument, InvalidOption
-
-NO_INPUT: Final = (
-    "the command does not get this standard input: save it in a file, and name that with --files or --map"
-)
 
 
 def run_command(
@@ -59,9 +54,10 @@ def run_command(
         conda = locks.environment(source_of(native.conda), has_gpus=bool(native.gpus))
     except InvalidOption as error:
         raise BadArgument(error.for_flag()) from None
-    given = {*variables, *dict(conda.variables), *(("CONDA_PREFIX",) if conda.lock else ())}
+    data = b"" if files.map_files else read_input(is_needed=script_word(template) == INPUT_NAME)
+    check = CommandCheck(Path.cwd(), {*variables, *dict(conda.variables)}, bool(conda.lock), data)
     lines = plan_lines(
-        template, files.map_files or (), encoding, TERMINAL, is_null_separated=native.null, variables=given
+        template, files.map_files or (), encoding, TERMINAL, is_null_separated=native.null, check=check
     )
     command = NativeCommand(
         template,
@@ -90,16 +86,17 @@ def run_command(
         is_local=is_local,
         halt=halt,
         detach=native.detach,
+        check=check,
     )
     job = terminal_job(budget, options)
     if files.map_file is not None and files.output_dir is None and not (is_local or native.detach):
         advise_saving("--output-dir")
-    if has_input := _has_unread_input():
-        show_warning(NO_INPUT)
+    if has_input := not data and has_unread_input():
+        show_warning(NOT_SENT)
 
     def summarise(calls: CommandMap) -> None:
-        if not has_input and _has_unread_input():
-            show_warning(NO_INPUT)
+        if not (has_input or data) and has_unread_input():
+            show_warning(NOT_SENT)
         if job.handle is not None and calls.has_ordered:
             note(str(calls))
             print_costs(job.handle.view(), as_json=as_json)
@@ -133,13 +130,6 @@ def _print_ending(line: Line, ending: Ending, *, with_log: bool = True) -> None:
     print_output(stdout.decode(errors="backslashreplace").encode() if sys.stdout.isatty() else stdout)
     if with_log and ending.error is None:
         show_log(ending.log.encode())
-
-
-def _has_unread_input() -> bool:
-    """Return whether standard input has data, without reading it: a shell's loop may still want it."""
-    with suppress(AttributeError, OSError, ValueError):
-        return not sys.stdin.isatty() and any(fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4)))
-    return False
 
 
 def _show_warning(message: Warning | str, *_: object, **__: object) -> None:

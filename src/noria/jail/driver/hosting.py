@@ -47,7 +47,7 @@ LOOK_SECONDS: Final = 1.0
 LOST_SECONDS: Final = 3600.0
 """How long a driver goes on while the chain has neither its job nor its owner's admission."""
 PAYLOAD_BYTES_MAX: Final = 64 << 10
-"""A command's payload has only a few hints."""
+"""Beside its standard input, a command's payload has only a few hints."""
 CLOCK_SECONDS: Final = 3600
 """How far the owner's clock may be ahead."""
 NO_CONSENT: Final = "runs no submitted scripts: its owner can allow that with --native-scripts"
@@ -196,7 +196,7 @@ class Drivers:
                 raise DriverRefused("has another script with this name: submit it anew")
             return driver
         self._check_room(assignment.job.requester, call)
-        self._check_call(call, sum(map(len, pieces)))
+        self._check_call(call, sum(map(len, pieces)) - call.input_bytes)
         grant = self._grant_of(assignment, call)
         stored = StoredDriver(
             grant=grant,

@@ -333,6 +333,7 @@ class Driver:
             connect=tuple(sorted({*sent.connect, site.network.entry})),
             conda=sent.conda,
             conda_variables=sent.conda_variables,
+            input_bytes=sent.input_bytes,
         )
         jail = DriverJail(self.folder, sent.folder, python_for(view, sent), site.network, self._on_size)
         return site.machine.start(
@@ -400,6 +401,7 @@ class Driver:
         stored = self.stored
         stored.ended_at = int(self._site.clock())
         stored.call = msgspec.structs.replace(stored.call, env=())
+        stored.payload = b""
         self._files = None
         size = await asyncio.to_thread(disk_bytes, [self.folder.kept])
         stored.size = stored.size_max if size >= TOO_MUCH else size

@@ -7,10 +7,10 @@
            = the reason, in UTF-8                                          with any other status
            = the reason ‖ 0 ‖ manifest of the checkpoint                   if that call has left one
 
-Lengths are little-endian. A payload may end with `noria.jail.protocol.hints`, and a command's has nothing
-else. That of a Python call is ``bootstrap length u32 ‖ bootstrap ‖ rest``: the bootstrap is a zip file with
-the module ``noria_kit``, whose ``main(rest)`` returns the stdout and whether the call has succeeded. The
-client thus brings its own codec, and a miner needs to know none.
+Lengths are little-endian. A payload may end with `noria.jail.protocol.hints`, and a command's has only its
+standard input before them. That of a Python call is ``bootstrap length u32 ‖ bootstrap ‖ rest``: the
+bootstrap is a zip file with the module ``noria_kit``, whose ``main(rest)`` returns the stdout and whether the
+call has succeeded. The client thus brings its own codec, and a miner needs to know none.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ STDOUT_BYTES_MAX: Final = BLOB_BYTES_MAX
 OUTPUT_BYTES_MAX: Final = STDOUT_BYTES_MAX + MANIFEST_BYTES_MAX + (8 << 10)
 """The last term leaves room for the lengths, and for the reason of a failure."""
 HEADER_BYTES_MAX: Final = 128 << 10
+INPUT_BYTES_MAX: Final = 16 << 20
+"""A node holds a command's standard input in memory, and that of a submitted script in its record too."""
 CORES_MAX: Final = 1024
 MEMORY_BYTES_MIN: Final = 64 << 20
 PLATFORMS: Final = tuple(
@@ -142,6 +144,8 @@ class Call(Message, frozen=True, omit_defaults=True):
     project
         The absolute paths of the folders that the call sees on its client, with the project's root first;
         empty if it has only sent files. `folder` then lies in the first. See `noria.jail.protocol.project`.
+    input_bytes
+        The length of a command's standard input, with which its payload begins.
     """
 
     cores: Annotated[int, Meta(ge=1, le=CORES_MAX)]
@@ -167,6 +171,7 @@ class Call(Message, frozen=True, omit_defaults=True):
     outputs: Annotated[tuple[OutputPath, ...], Meta(max_length=4096)] = ()
     project: Annotated[tuple[Annotated[str, Meta(max_length=1024)], ...], Meta(max_length=ROOTS_MAX)] = ()
     conda_variables: Annotated[tuple[VariableName, ...], Meta(max_length=ENV_COUNT_MAX)] = ()
+    input_bytes: Annotated[int, Meta(ge=0, le=INPUT_BYTES_MAX)] = 0
 
     def __repr__(self) -> str:
         """Show only the names of the variables, because their values may be secrets."""

@@ -31,12 +31,17 @@ _PYTHON_START: Final = re.compile(rb"#![^\n]*python")
 _TESTS: Final = re.compile(r"(^|/)(tests?/|test_|conftest\.py|setup\.py)")
 
 
-def imported_by(command: Sequence[str], files: UnitFiles, base: Path) -> frozenset[str]:
+def imported_by(
+    command: Sequence[str], files: UnitFiles, base: Path, script: Mapping[str, bytes] | None = None
+) -> frozenset[str]:
     """Return the top-level modules that a command's scripts import, and that are not among its files.
 
-    If the words lead to no Python script, as with ``make``, all that are sent count.
+    If the words lead to no Python script, as with ``make``, all that are sent count. A `script` on
+    standard input has a name with the suffix of its language.
     """
     search = _ScriptSearch(files, base)
+    search.contents |= script or {}
+    search.follow(script or ())
     search.follow(search.named_in([word for whole in command for word in SHELL_WORD.findall(whole)], ""))
     if not search.has_python and files.source is not None:
         search.follow(_sent_scripts(files.source.folder))
@@ -50,7 +55,7 @@ class _ScriptSearch:
         self._files = files
         self._base = base
         self._sent = _small_files(files.source.folder) if files.source else {}
-        self._contents: dict[str, bytes | None] = {}
+        self.contents: dict[str, bytes | None] = {}
         self._seen: set[str] = set()
         self._folders = {""}
         """Where a script may be started, or may look for modules."""
@@ -96,12 +101,12 @@ class _ScriptSearch:
         return found
 
     def _read(self, path: str) -> bytes | None:
-        if path not in self._contents:
-            self._contents[path] = None
+        if path not in self.contents:
+            self.contents[path] = None
             # The upload reports a sent file that has changed.
             with suppress(ChunkUnavailable, OSError, ValueError):
-                self._contents[path] = self._content(posixpath.normpath(self._base / path))
-        return self._contents[path]
+                self.contents[path] = self._content(posixpath.normpath(self._base / path))
+        return self.contents[path]
 
     def _content(self, path: str) -> bytes | None:
         # A map's inputs are many, and reading each would delay its calls.

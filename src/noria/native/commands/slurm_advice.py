@@ -105,7 +105,9 @@ def advice_for(script: str, call: Call, *, is_command_line: bool) -> str:
     sentences += _variable_advice(request, code, call, is_command_line)
     if re.search(r"\bsrun\b", code):
         sentences.append("Remove `srun`, and start the program directly.")
-    if commands := list(dict.fromkeys(_ENVIRONMENT.findall(code))):
+    # On the command line, a script can activate the environment of --conda.
+    found = dict.fromkeys(_ENVIRONMENT.findall(code))
+    if commands := [one for one in found if not (is_command_line and call.conda and "activate" in one)]:
         listed = " and ".join(f"`{command}`" for command in commands)
         option = "--packages" if is_command_line else "packages="
         sentences.append(

@@ -6,25 +6,20 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Container, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
-from pathlib import Path
 from typing import Final
 
 from noria.functions.capture.analysis.variables import SET_BY_OTHERS, WITHOUT_EFFECT, WORKERS_OWN
 from noria.functions.capture.secret_values import SECRET_HASH_BYTES, is_secret
 from noria.functions.preludes.call_setup import call_setup
 from noria.jail.protocol.calls import JAILS_VARIABLES
-from noria.native.commands.scripts import SCRIPT_BYTES_MAX, SCRIPTS_MAX, SHELL_WORD
 from noria.primitives.errors import BadArgument, InvalidOption
 
 _SHELLS_OWN: Final = re.compile(r"PWD|OLDPWD|SHELL|SHLVL|HOSTNAME")
 _READS: Final = re.compile(rb"environ|getenv")
 _QUOTED: Final = re.compile(rb"""["'](\w+)["']""")
 _EXPANDED: Final = re.compile(rb"""(?:\$(?:ENV)?(?:\{#?)?|printenv |ENVIRON\[")(\w+)""")
-_COMMENT: Final = re.compile(rb"(?m)^[ \t]*#.*")
 
 
 def parse_variables(entries: Sequence[str]) -> dict[str, str]:
@@ -62,25 +57,14 @@ def missed_variables(code: Mapping[str, bytes], given: Container[str]) -> list[s
     ]
 
 
-def refuse_missed(command: Iterable[str], given: Container[str]) -> None:
+def refuse_missed(scripts: Mapping[str, str], given: Container[str]) -> None:
     """Raise `BadArgument` if a command or one of its scripts names a variable that only this process has."""
-    code = {"the command": os.fsencode(text := " ".join(command))}
-    words = SHELL_WORD.findall(text)
-    for before, word in zip(chain([""], words), words, strict=False):
-        with suppress(OSError, ValueError):
-            if word in code or len(code) > SCRIPTS_MAX or not (path := Path(word)).is_file():
-                continue
-            with path.open("rb") as file:
-                is_script = word.endswith((".sh", ".py", ".R")) or before in ("sh", "bash", "source", ".")
-                if (start := file.read(2)) == b"#!" or is_script:
-                    code[word] = _COMMENT.sub(b"", start + file.read(SCRIPT_BYTES_MAX))
-                    # The loop goes on to the scripts that this one names.
-                    words += SHELL_WORD.findall(os.fsdecode(code[word]))
+    code = {path: text.encode(errors="replace") for path, text in scripts.items()}
     whole = b"\n".join(code.values())
     if missed := [name for name in missed_variables(code, given) if not _is_set_first(name, whole)]:
         raise BadArgument(
-            f"the command or its script names {', '.join(missed)}, which is set here, but not in its calls: "
-            f"send it with --env {missed[0]}, or unset it here"
+            f"the command or its script names {', '.join(missed)}, which is set here, but not on the other "
+            f"machine: send it with --env {missed[0]}, or unset it here"
         )
 
 

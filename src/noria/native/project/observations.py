@@ -21,6 +21,7 @@ from noria.client.files.inputs.hashing import COARSE_TICK_NS
 from noria.client.files.outside import script_name
 from noria.jail.folder import ESCAPED
 from noria.jail.protocol.project import CHUNK_BYTES, PathFact, ProjectReport
+from noria.native.commands.shell_scripts import adapted
 from noria.native.project.disk import OPEN_FLAGS, ProjectDisk, is_normal
 from noria.primitives.hashes import blake3
 from noria.primitives.system.descriptors import borrowed_descriptor, borrowed_file
@@ -83,6 +84,8 @@ class PresentFiles:
                 seen[name] = SeenPath(ABSENT)
             elif found == {b""} and self._is_withheld(name):
                 seen[name] = SeenPath(WITHHELD)
+            elif original := self._original_of(name, found, entry):
+                seen[name] = self._as_present(name, {original}, [0])
             elif entry is not None and found == {version_of_entry(entry)} and self.is_served(name):
                 read = (index for index in indexes.get(path, ()) if index < len(entry.chunks))
                 shape = _shape_of(PathFact(stat.S_IFREG, entry.size, 0, b""))
@@ -154,6 +157,17 @@ class PresentFiles:
         if (fact := self._fact(name)) is None or not _is_readable(fact):
             return fact is not None and fact.is_withheld
         return self._disk.chunk(self._path(name), fact.version, 0) == errno.EACCES
+
+    def _original_of(self, name: bytes, versions: set[bytes | None], entry: Entry | None) -> bytes | None:
+        """Return a script's version if the call has seen its `adapted` copy, whose result depends on it."""
+        # Only the version of a sent file is as long as a hash.
+        if {len(version or b"") for version in versions} != {32} or (fact := self._fact(name)) is None:
+            return None
+        if fact.size > CHUNK_BYTES or (entry is not None and entry.size == fact.size):
+            return None
+        content = b"".join(self.lines(name))
+        copy = adapted(content)
+        return fact.version if copy != content and versions == {blob_id(blob_id(copy))} else None
 
     def _as_present(self, name: bytes, versions: set[bytes | None], indexes: Iterable[int]) -> SeenPath:
         if (fact := self._fact(name)) is None:

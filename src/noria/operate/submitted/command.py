@@ -6,26 +6,25 @@ import os
 import re
 import shlex
 import shutil
-import warnings
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from noria.client.files.spellings import real_path
 from noria.hosting.services.binaries import build_of
-from noria.hosting.services.client.programs import PYTHON, SHELLS
+from noria.hosting.services.client.programs import PYTHON
+from noria.native.commands.checks import CODE_SUFFIXES, INPUT_NAME, require_file, script_word
+from noria.native.commands.shell_scripts import SHELL_SUFFIXES, adapted
 from noria.primitives.errors import BadArgument
-
-CODE_SUFFIXES: Final = (".py", ".ipynb", ".sh")
-_FLAG: Final = re.compile(r"-[BOeux]+")
-"""The usual options of Python and the shells that take no value."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScriptCommand:
-    """The words that a member runs, and the path of the sent file that they start; empty if there is none."""
+    """The words that a member runs, and the path of the sent file that they start; empty if there is none.
+
+    That path is `INPUT_NAME` if they run their standard input.
+    """
 
     words: tuple[str, ...]
     script: str
@@ -41,22 +40,14 @@ def path_in(base: Path, word: str) -> str:
 
 def read_command(base: Path, argv: Sequence[str], code: Mapping[str, bytes]) -> ScriptCommand:
     """Put a script's interpreter before it, or raise `BadArgument`. `code` has all sent files by path."""
-    try:
-        "".join(argv).encode()
-    except UnicodeError:
-        raise BadArgument("the command is not UTF-8: rename its files") from None
     first, *arguments = argv
     path = path_in(base, first)
     # As in a shell, a bare name means an installed program rather than a file.
     if path in code and ("/" in first or first.endswith(CODE_SUFFIXES) or not shutil.which(first)):
-        start = _interpreter(base, path, code[path])
+        start = _interpreter(base, path, adapted(code[path]))
         name = path if start and not path.startswith("-") else f"./{path}"
-        command = ScriptCommand(_with_python([*start, name, *arguments]), path)
-    else:
-        command = _program_command(base, argv, code)
-    if command.script and command.words[0] == "python":
-        _check_syntax(command.script, code[command.script])
-    return command
+        return ScriptCommand(_with_python([*start, name, *arguments]), path)
+    return _program_command(base, argv, code)
 
 
 def _interpreter(base: Path, path: str, data: bytes) -> list[str]:
@@ -76,7 +67,7 @@ def _interpreter(base: Path, path: str, data: bytes) -> list[str]:
     # A very large file comes without its content.
     if is_executable and (build_of(data) or not data):
         return []
-    if path.endswith(".sh") or (is_executable and not path.endswith(".ipynb")):
+    if path.endswith(SHELL_SUFFIXES) or (is_executable and not path.endswith(".ipynb")):
         return ["bash"]
     raise BadArgument(
         f"{path:.200} is not an executable program, and has no #! line: put the program that runs it first"
@@ -88,17 +79,10 @@ def _program_command(base: Path, argv: Sequence[str], code: Mapping[str, bytes])
     first = argv[0]
     if first == "noria":
         return ScriptCommand(("python", "-m", "noria.cli.main", *argv[1:]), "")
-    if " " in first and not os.path.lexists(first) and shutil.which(first.partition(" ")[0]):
-        raise BadArgument(f"no shell reads {first!r:.100}: separate its words, or use sh -c '…'")
-    if re.match(r"\w+=", first):
-        raise BadArgument(f"a command cannot set {first.partition('=')[0]:.80}: put --env before it")
     words = _with_python(argv)
     is_relative = "/" in first and not Path(path_in(base, first)).is_absolute()
-    if words[0] == "python" or Path(first).name in SHELLS:
-        if words == ("python",):
-            raise BadArgument("python needs a script, or -m and a module")
-        word = next((each for each in words[1:] if not _FLAG.fullmatch(each)), "-")
-        if (path := path_in(base, word)) in code:
+    if word := script_word(words):
+        if (path := path_in(base, word)) in code or word == INPUT_NAME:
             return ScriptCommand(words, path)
         if word.endswith(CODE_SUFFIXES):
             raise _not_sent(base, word)
@@ -120,20 +104,8 @@ def _with_python(words: Sequence[str]) -> tuple[str, ...]:
 
 
 def _not_sent(base: Path, word: str) -> BadArgument:
-    if not os.path.lexists(base / word):
-        return BadArgument(f"{word:.200} does not exist in {base}: correct the name, or go to its folder")
+    require_file(base, word)
     return BadArgument(
         f"{word:.200} would not be sent: the member gets only the files in {base} that are neither hidden "
         "nor ignored. Copy it there, or name it in --files"
     )
-
-
-def _check_syntax(path: str, data: bytes) -> None:
-    # Python also runs a compiled file or an archive.
-    if b"\0" in data:
-        return
-    try:
-        with warnings.catch_warnings(action="ignore"), suppress(RecursionError, MemoryError):
-            compile(data, path, "exec", dont_inherit=True)
-    except (SyntaxError, ValueError) as error:
-        raise BadArgument(f"{path:.200} has a syntax error, so nothing was submitted: {error}") from None

@@ -26,26 +26,35 @@ from noria.hosting.services.client.packages import ChosenPackages, choose_packag
 from noria.hosting.services.client.programs import ServiceCommand, ServiceCommandReader
 from noria.hosting.version import CannotHost
 from noria.jail.protocol.calls import FOLDER_BYTES_MAX
+from noria.jail.usage import DEPTH_MAX
+from noria.native.commands.checks import CODE_SUFFIXES, CONDA_VARIABLES, INPUT_NAME, CommandCheck, check_words
 from noria.native.commands.sbatch import read_request
+from noria.native.commands.shell_scripts import SHELL_SUFFIXES, adapted
 from noria.native.commands.slurm_advice import SlurmLinesIgnored, lacks_index
 from noria.native.commands.variables import missed_variables, parse_variables
 from noria.native.conda import option as conda_option
 from noria.native.conda.lock_files import LockedEnvironment
 from noria.native.files.mirror import mirrored_folder
 from noria.native.project.disk import ProjectDisk
-from noria.operate.submitted.command import CODE_SUFFIXES, ScriptCommand, path_in, read_command
+from noria.operate.submitted.command import ScriptCommand, path_in, read_command
 from noria.primitives.differences import NOTHING_ALLOWED, Allowed
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
-from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
+from noria.work.files.manifest import InvalidFolder
 from noria.work.files.source import FolderSource
-from noria.work.units.ids import BlobId, blob_id
 
 CODE_BYTES_MAX: Final = 16 << 20
 """A larger file is data, and is not searched for imports."""
+LEVELS_MAX: Final = DEPTH_MAX - 1
+"""The host measures a script's files from the folder above the project."""
 NAMES_SHOWN: Final = 8
 RESUMES: Final = re.compile(rb"""\bresume\s*=(?!=)|["']resume["']\s*:|--output-dir\b""")
 MAY_RESUME: Final = re.compile(rb"(?s)\A(?=.*noria).*(?:Executor|Pool|job\s+run)\b")
 """Matches code with calls that could be saved. The backend of joblib saves none."""
+LEAVES_RUNNING: Final = re.compile(rb"(?m)^[^#\n]*[^&|>\n]&[ \t\r]*$(?!(?s:.*)\b(?:wait|kill)\b)")
+BACKGROUND: Final = (
+    "the script leaves a process in the background. The job waits for it, and pays for its core, while it "
+    "computes or writes files: let the script end a monitor or a server that would go on for ever"
+)
 CONDA_SUFFIXES: Final = (".yml", ".yaml")
 LOCK_SUFFIXES: Final = tuple(f".linux-{cpu}{gpu}.lock" for cpu in ("64", "aarch64") for gpu in ("", "-cuda"))
 """One of these follows the name of a conda environment's file in that of its lock."""
@@ -80,6 +89,8 @@ class Project:
         The lock of the environment whose programs the script gets, and which `variables` come from its file.
     variables
         The environment variables that the script gets.
+    input
+        Its standard input.
     lines, warnings
         What the user should know before the folder leaves.
     """
@@ -92,6 +103,7 @@ class Project:
     packages: tuple[str, ...]
     conda: tuple[str, ...]
     variables: dict[str, str] = field(repr=False)
+    input: bytes = field(repr=False)
     lines: list[str]
     warnings: list[str]
     conda_variables: tuple[str, ...] = ()
@@ -117,6 +129,7 @@ def read_project(
     env: Sequence[str] = (),
     conda: str | None = None,
     allowed: Allowed = NOTHING_ALLOWED,
+    standard_input: bytes = b"",
 ) -> Project:
     """List and hash the real folder `base`. `files` names what would otherwise stay or be refused.
 
@@ -130,6 +143,7 @@ def read_project(
         If the script is that of a Slurm array, and gets no index.
     """
     places_of(base)
+    check_words(argv, base)
     variables = parse_variables(env)
     environment = LockedEnvironment() if conda is None else _lock(conda)
     conda_variables = tuple(sorted(dict(environment.variables).keys() - variables.keys()))
@@ -149,6 +163,11 @@ def read_project(
         raise BadArgument(f"git ignores {argv[0]}: send it with --files {argv[0]}")
     code = _code_of(tree, {path_in(base, word) for word in argv[:2]})
     command = read_command(base, argv, code)
+    check = CommandCheck(base, variables, bool(environment.lock), standard_input)
+    check.run(command.words, is_own_python=True)
+    copies = _script_copies(code, check)
+    if command.script == INPUT_NAME:
+        code[INPUT_NAME] = standard_input
     if command.script and lacks_index(code[command.script].decode(errors="replace"), variables):
         allowed.check(SlurmLinesIgnored, f"{command.script} {NO_SLURM}")
     needs, chosen = _needs_of(base, code, command, packages)
@@ -156,14 +175,18 @@ def read_project(
     # Python looks for modules beside the script.
     folder = posixpath.dirname(command.script)
     modules = {posixpath.join(folder, name): data for name, data in chosen.files.items()}
-    modules |= _withholding(base, tree)
+    modules = {name: data for name, data in modules.items() if f"/{name}" not in tree.files}
     warnings = [line.removeprefix("warning: ") for line in [*chosen.lines, needs.warning] if _warns(line)]
-    warnings += _code_warnings({**chosen.files, **code}, command, variables)
+    warnings += _code_warnings(
+        {**chosen.files, **code}, command, {*variables, *(CONDA_VARIABLES if conda else ())}
+    )
     if program == "python" and any(re.search("/python-[0-9]", line) for line in environment.lock):
         warnings.append(OWN_PYTHON)
+    with bad_argument(InvalidFolder, prefix="cannot add your modules to the folder: "):
+        source = source.with_contents(modules | copies | _withholding(base, tree), FOLDER_BYTES_MAX)
     return Project(
         base=base,
-        source=_with_modules(source, modules),
+        source=source,
         details=details_of({"": tree}),
         command=("python3" if program == "python" else program, *arguments),
         program=program if needs.is_foreign and "/" not in program else "",
@@ -171,7 +194,11 @@ def read_project(
         conda=environment.lock,
         conda_variables=conda_variables,
         variables=variables,
-        lines=[*_describe(base, tree), *(line for line in chosen.lines if not _warns(line))],
+        input=check.input,
+        lines=[
+            *_describe(base, tree, sorted(copies), check.input),
+            *(line for line in chosen.lines if not _warns(line)),
+        ],
         warnings=warnings,
     )
 
@@ -208,7 +235,8 @@ def _needs_of(
 ) -> tuple[ServiceCommand, ChosenPackages]:
     """Find the command's program and packages, as for a service."""
     with bad_argument(CannotHost):
-        needs = ServiceCommandReader(code).analyse(command.words)
+        words = (command.words[0], INPUT_NAME) if command.script == INPUT_NAME else command.words
+        needs = ServiceCommandReader(code).analyse(words)
         code = {**imports_as_python(snakefiles_of(command.words, code)), **code}
         if command.script and command.words[0] == "python":
             # Only a file with this suffix is searched for imports.
@@ -218,9 +246,7 @@ def _needs_of(
         return needs, choose_packages(base, code, [needs], packages, has_noria=True)
 
 
-def _code_warnings(
-    code: Mapping[str, bytes], command: ScriptCommand, variables: Mapping[str, str]
-) -> list[str]:
+def _code_warnings(code: Mapping[str, bytes], command: ScriptCommand, variables: Container[str]) -> list[str]:
     """Say what would go otherwise than at home."""
     texts = {**code, "the command": " ".join(command.words).encode()}
     warnings = []
@@ -231,6 +257,8 @@ def _code_warnings(
         )
     if command.script and read_request(code[command.script].decode(errors="replace")) is not None:
         warnings.append(f"{command.script} {NO_SLURM}")
+    if command.words[0].endswith("sh") and LEAVES_RUNNING.search(texts[command.script or "the command"]):
+        warnings.append(BACKGROUND)
     if any(map(MAY_RESUME.match, texts.values())) and not any(map(RESUMES.search, texts.values())):
         warnings.append(NO_RESUME)
     if any(b"detach" in text and b".leave(" in text for text in code.values()):
@@ -243,7 +271,7 @@ def _list(base: Path, files: Sequence[str]) -> Tree:
     with bad_argument(ValueError, prefix="--files: "):
         hidden = HiddenNames(filter(is_hidden_entry, files))
     with bad_argument(ValueError):
-        rule = FileRule(base, named_in(base, filterfalse(is_hidden_entry, files)))
+        rule = FileRule(base, named_in(base, filterfalse(is_hidden_entry, files)), levels_max=LEVELS_MAX)
     for name in sorted(str(path.relative_to(base)) for path in rule.named - {base}):
         if "/." in f"/{name}":
             raise BadArgument(
@@ -298,27 +326,26 @@ def _withholding(base: Path, tree: Tree) -> dict[str, bytes]:
     return {IGNORE_FILE: b"\n".join([own, *map(str.encode, patterns), b""])}
 
 
-def _with_modules(source: FolderSource, modules: Mapping[str, bytes]) -> FolderSource:
-    """Add files that Noria has made, and the user's modules that lie elsewhere and are on no index."""
-    entries = {entry.path: entry for entry in source.folder.entries}
-    chunks: dict[BlobId, bytes] = {}
-    for path, data in modules.items():
-        pieces = [data[at : at + CHUNK_BYTES] for at in range(0, len(data), CHUNK_BYTES)]
-        ids = tuple(map(blob_id, pieces))
-        if path not in entries or path == IGNORE_FILE:
-            entries[path] = Entry(path, len(data), ids)
-        chunks.update(zip(ids, pieces, strict=True))
-    with bad_argument(InvalidFolder, prefix="cannot add your modules to the folder: "):
-        return replace(source, folder=Folder(entries.values(), bytes_max=FOLDER_BYTES_MAX), in_memory=chunks)
+def _script_copies(code: Mapping[str, bytes], check: CommandCheck) -> dict[str, bytes]:
+    """Return the sent scripts that need adapting. Code may also run one whose name it computes."""
+    names = (name for name in code.keys() - check.data if name.endswith(SHELL_SUFFIXES))
+    copies = {name: copy for name in names if (copy := adapted(code[name])) != code[name]}
+    return copies | {name: copy for name, copy in check.scripts.items() if name in code}
 
 
-def _describe(base: Path, tree: Tree) -> list[str]:
+def _describe(base: Path, tree: Tree, copies: Sequence[str], data: bytes) -> list[str]:
     sizes: dict[str, int] = {}
     for name, file in tree.files.items():
         top, slash, _ = name.removeprefix("/").partition("/")
         sizes[top + slash] = sizes.get(top + slash, 0) + file.size
     largest_first = sorted(sizes, key=lambda name: (-sizes[name], name))
     lines = [f"sending {base} ({amount_of([tree])}): {some_names(largest_first)}"]
+    if data:
+        lines.append(f"sending {len(data):,} bytes of standard input")
+    if copies:
+        lines.append(
+            f"only the sent copies have their line ends or conda lines adapted: {some_names(copies)}"
+        )
     if left_out := sorted(name[1:] for name in (*tree.ignored, *tree.environments)):
         lines.append(
             f"ignored files and environments stay here, unless --files names them: {some_names(left_out)}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import marshal
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -13,8 +13,8 @@ from typing import Any
 from noria._core import MachineFailure
 from noria.primitives.hashes import blake3
 from noria.work.files.chunks import UnreadableChunk, read_chunk
-from noria.work.files.manifest import Folder
-from noria.work.units.ids import BlobId
+from noria.work.files.manifest import Entry, Folder
+from noria.work.units.ids import BlobId, blob_id
 
 
 class ChunkUnavailable(MachineFailure):
@@ -68,6 +68,17 @@ class FolderSource:
             )
         except UnreadableChunk as error:
             raise ChunkUnavailable(chunk, path, error.args[1]) from error
+
+    def with_contents(self, files: Mapping[str, bytes], bytes_max: int) -> FolderSource:
+        """Return the folder with these files added or replaced, or raise `InvalidFolder`."""
+        entries = {entry.path: entry for entry in self.folder.entries}
+        chunks = dict(self.in_memory)
+        size = self.folder.chunk_bytes
+        for path, data in files.items():
+            pieces = [data[at : at + size] for at in range(0, len(data), size)]
+            entries[path] = entry = Entry(path, len(data), tuple(map(blob_id, pieces)))
+            chunks.update(zip(entry.chunks, pieces, strict=True))
+        return replace(self, folder=Folder(entries.values(), size, bytes_max=bytes_max), in_memory=chunks)
 
     @cached_property
     def packed_places(self) -> bytes:

@@ -60,11 +60,14 @@ class FileRule:
         The paths of ``files=`` or ``--files``.
     keeps
         Paths that travel although they are ignored. Unlike `named`, they admit no secret and no link.
+    levels_max
+        How deeply the receiver lets folders be nested; None if it has no such limit.
     """
 
     project: Path | None = None
     named: frozenset[Path] = frozenset()
     keeps: frozenset[Path] = frozenset()
+    levels_max: int | None = None
 
     def naming(self, paths: Iterable[Path]) -> FileRule:
         """Return the rule with further `named` paths."""

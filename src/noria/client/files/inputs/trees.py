@@ -334,6 +334,10 @@ class _TreeWalk:
             raise refusal(shown, "it is a device, pipe or socket", "save its data in a file")
 
     def _list(self, folder: _FoundPath, shown: str) -> None:
+        limit = self._tree.rule.levels_max if self._tree.rule else None
+        if limit is not None and shown.removeprefix("./").count("/") >= limit:
+            reason = f"it is more than {limit} levels of folders deep"
+            raise refusal(f"{shown:.80}…", reason, "pack the deep part in an archive")
         above = (*folder.above, folder.real)
         hidden = []
         for each in os.listdir(folder.real):  # noqa: PTH208

@@ -1,0 +1,110 @@
+"""Reads the standard input that a command line gives to its command, and leaves that of a loop alone.
+
+In ``while read x; do noria job …; done < list``, the input belongs to the loop. To read it would lose the
+other lines, and show them to another machine. Such an input is known by two signs: a file has been read in
+part, or the calling program has the same input.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import select
+import stat
+import sys
+import termios
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from noria.client.files.inputs.selection import secret_in
+from noria.jail.protocol.calls import INPUT_BYTES_MAX
+from noria.primitives.errors import BadArgument
+from noria.primitives.system import is_linux
+from noria.primitives.system.commands import output_of
+
+PIPE_SECONDS: Final = 30.0
+"""The time for a pipe to end. Nothing tells a slow writer from one that never ends."""
+CALLER_SECONDS: Final = 1.0
+"""Many programs give their children a pipe that they never use. One that has input writes it at once."""
+NOT_SENT: Final = (
+    "the command does not get this standard input, which a map, a loop or the calling program may need: "
+    "write `cat | noria …` to send it to a single command, or add </dev/null"
+)
+AS_FILE: Final = "save it in a file, name that in --files, and let the command read it; or add </dev/null"
+
+
+def read_input(*, is_needed: bool) -> bytes:
+    """Return the input to send, or raise `BadArgument`. A command's script `is_needed`, even if shared."""
+    try:
+        descriptor = sys.stdin.fileno()
+        status = os.fstat(descriptor)
+    except (AttributeError, OSError, ValueError):
+        return b""
+    is_file = stat.S_ISREG(status.st_mode)
+    is_socket = stat.S_ISSOCK(status.st_mode)
+    if not (is_file or is_socket or stat.S_ISFIFO(status.st_mode)):
+        return b""
+    held = set() if is_needed else _held_by_caller(status)
+    if is_file:
+        is_shared = os.lseek(descriptor, 0, os.SEEK_CUR) or 0 in (held or ())
+        data = b"" if is_shared else os.pread(descriptor, INPUT_BYTES_MAX + 1, 0)
+    elif (
+        held is None
+        or 0 in held
+        or (
+            (held or is_socket)
+            and not is_needed
+            and not select.select([descriptor], [], [], CALLER_SECONDS)[0]
+        )
+    ):
+        return b""
+    else:
+        data = _read_pipe(descriptor)
+    if len(data) > INPUT_BYTES_MAX:
+        raise BadArgument(f"standard input exceeds {INPUT_BYTES_MAX >> 20} MiB: {AS_FILE}")
+    if data and (secret := secret_in("", data)):
+        raise BadArgument(f"standard input seems to hold {secret}. If other machines may read it, {AS_FILE}")
+    return data
+
+
+def has_unread_input() -> bool:
+    """Return whether standard input has data, without reading it."""
+    with suppress(AttributeError, OSError, ValueError):
+        return not sys.stdin.isatty() and any(fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4)))
+    return False
+
+
+def _read_pipe(descriptor: int) -> bytes:
+    data = bytearray()
+    end = time.monotonic() + PIPE_SECONDS
+    while len(data) <= INPUT_BYTES_MAX:
+        if (left := end - time.monotonic()) <= 0 or not select.select([descriptor], [], [], left)[0]:
+            raise BadArgument(f"standard input has not ended within {PIPE_SECONDS:.0f} s: {AS_FILE}")
+        if not (piece := os.read(descriptor, 1 << 20)):
+            break
+        data += piece
+    return bytes(data)
+
+
+def _held_by_caller(status: os.stat_result) -> set[int] | None:
+    """Return the descriptors with which the calling program holds the input too; None if that is unknown."""
+    import psutil
+
+    with suppress(psutil.Error, OSError):
+        caller = psutil.Process().parent()
+        # A program such as `timeout` or `uv run` only passes its arguments and its input on.
+        while caller and sys.argv[1:] and caller.cmdline()[1 - len(sys.argv) :] == sys.argv[1:]:
+            caller = caller.parent()
+        if caller and is_linux():
+            held = set()
+            for link in Path(f"/proc/{caller.pid}/fd").iterdir():
+                with suppress(FileNotFoundError):
+                    held |= {int(link.name)} if os.path.samestat(link.stat(), status) else set()
+            return held
+        if caller:
+            own, other = (output_of("lsof", f"-ap{pid}", "-d0", "-Fdi") for pid in (os.getpid(), caller.pid))
+            if own and other:
+                return {0} if own.split()[1:] == other.split()[1:] else set()
+    return None
