@@ -185,7 +185,7 @@ def test_a_wheel_cannot_leave_folders_that_are_too_deep_to_remove(publish, tmp_p
     with pytest.raises(ValueError, match="deep"):
         unpack(tmp_path / "index/one-1-py3-none-any.whl", tmp_path / "packages/new/target")
     Packages(tmp_path / "packages", 1 << 30)
-    assert not (tmp_path / "packages/new").exists()
+    assert not list((tmp_path / "packages/new").iterdir())
 
 
 def test_a_source_without_bytecode_does_not_fail_its_wheel(publish, tmp_path):

@@ -5,8 +5,10 @@ from __future__ import annotations
 import typer
 
 from noria.cli.mining.account import ConfigOption, DirOption, MinerChoice
+from noria.cli.network.folder import local_folder
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput
+from noria.operate.miner.folder import known_folders
 
 app = typer.Typer()
 
@@ -24,5 +26,7 @@ def prune(folder: DirOption = None, config: ConfigOption = None) -> CliOutput:
     """
     from noria.operate.network.disk import prune_miner
 
+    if not (folder or config or known_folders()):
+        folder = local_folder(None)
     text, found = prune_miner(MinerChoice(folder, config).miner())
     return CliOutput(text, found)
