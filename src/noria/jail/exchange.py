@@ -12,6 +12,7 @@ from typing import BinaryIO, Final
 
 from noria._core import MachineFailure
 from noria.jail import frames
+from noria.jail.conda.sent import further_variables
 from noria.jail.folder import WORK
 from noria.jail.process import TICK_SECONDS, Jail, JailBroken
 from noria.jail.protocol.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
@@ -172,7 +173,7 @@ class Exchange:
         work = self._call.folder or WORK
         env = dict(self._call.env) | ({VARIABLE: f"{work}/{checkpoint}"} if checkpoint else {})
         if self._jail.conda is not None:
-            env |= self._jail.conda.variables
+            env |= {**self._jail.conda.variables, **further_variables(self._call, work)}
         if not self._call.connect and "HF_ENDPOINT" not in env:
             # Hugging Face's library would retry for half a paid minute for each file.
             env.setdefault("HF_HUB_OFFLINE", "1")

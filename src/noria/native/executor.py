@@ -266,6 +266,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         )
         self._conda = CondaChoice(CondaLocks.for_resume(resume, is_local=False), source_of(conda))
         per_call = self._conda.applied_to(per_call)
+        files = self._conda.with_files(files, per_call)
         setup = call_setup(env, initializer, initargs, allow).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh)
         options = JobOptions(
@@ -429,6 +430,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         workers = calls_at_once(per_call.header(), max_workers)
         choice = CondaChoice(CondaLocks.for_resume(resume, is_local=True), source_of(conda))
         per_call = choice.applied_to(per_call)
+        files = choice.with_files(files, per_call)
         setup = call_setup(env, initializer, initargs, allow).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh, is_local=True)
         # A fingerprint would not notice that such a package has been rebuilt.
@@ -601,7 +603,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
                 wish = view_wish(self._job, wish, miners, labels)
         view = copy(self)
         view._conda = self._conda.for_view(conda)
-        options = view._conda.applied_to(replace(self._backend.native.options, **changes))
+        base = self._backend.native.files.outside.base
+        options = view._conda.applied_to(replace(self._backend.native.options, **changes), base)
+        if options.conda_variables != self._backend.native.options.conda_variables:
+            files = view._conda.with_files(files, options, base)
         view._backend = self._backend.with_options(options, env, secrets)
         view._backend.native.wish = wish
         if join is not None:

@@ -138,8 +138,9 @@ def test_a_hash_must_be_that_of_the_wheel(forge, publish, tmp_path):
         lock_of("env.yml")
 
 
-def test_constraints_apply_and_a_conflict_names_its_lines(forge, publish):
+def test_constraints_apply_and_an_export_keeps_versions_that_conflict(forge, publish):
     add_python(forge)
+    forge.add("ca-certificates")
     publish("tool", "1.0", ["base"])
     publish("tool", "2.0", ["base>=2"])
     publish("base", "1.0")
@@ -147,6 +148,7 @@ def test_constraints_apply_and_a_conflict_names_its_lines(forge, publish):
     Path("pins.txt").write_text("base<2\nabsent==1\n")
     assert wheels_in(lock_of(with_pip("-c pins.txt", "tool"))) == ["base-1.0", "tool-1.0"]
     pins = "tool==2.0", "base==1.0"
+    assert wheels_in(lock_of(with_pip(*pins, conda=["ca-certificates=1.0"]))) == ["base-1.0", "tool-2.0"]
     with pytest.raises(InvalidOption, match=r"See line 4 \(tool\), line 5 \(base\)"):
         lock_of(with_pip(*pins))
 

@@ -76,10 +76,12 @@ def test_a_selector_may_have_parentheses(selector, is_kept):
     assert ("b" in recipe_of_text(f"dependencies:\n- a\n- b  # [{selector}]\n", "linux-64").specs) == is_kept
 
 
-def test_extras_are_ignored_as_in_conda():
+def test_extras_and_a_list_of_an_environment_are_read_as_conda_reads_them():
     recipe = recipe_of_text("dependencies:\n- pandas[performance]>=2\n- a[build=x]\n", "linux-64")
     assert recipe.specs == ("pandas>=2", "a[build=x]")
     assert "extras of pandas[performance]>=2 in line 2" in recipe.notes[0]
+    listed = recipe_of_text("# platform: linux-64\na=1=h_0\nb=2=pypi_0\n", "linux-64")
+    assert (listed.specs, listed.pip, listed.places["b==2"]) == (("a=1=h_0",), ("b==2",), "line 3")
 
 
 BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(60))
@@ -108,7 +110,6 @@ BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for 
                     "a==1 --hash=md5:00",
                     "-r http://a",
                 ),
-                "in line 3: miners install no URL": ("-e .", "./a", "a.whl", "git+https://a.test/a"),
                 "such as .tabulate==": ("numpy=1.26", "a b"),
                 "includes 'absent.txt' for pip in line 3": ("-r absent.txt", "-c absent.txt"),
             }.items()

@@ -21,6 +21,7 @@ from noria._core import MachineFailure
 from noria.jail.conda.archives import ChannelServers, cached_archive, not_allowed
 from noria.jail.conda.channels import INSTALL_EXTRA, has_rattler, own_subdir, public_url
 from noria.jail.conda.locks import NOARCH, CondaArchive, channels_of, meets_need
+from noria.jail.conda.sent import SentPackages
 from noria.jail.conda.setup_jail import Activation, SetUpJail, cannot_install
 from noria.jail.conda.supplier import ArchiveSupplier
 from noria.jail.conda.virtual import check_needs
@@ -148,7 +149,8 @@ class CondaEnvironments:
             raise NodeFault(f"the machine cannot store {NAME}: {error.strerror}") from error
         run.note = ""
         variables = _variables_for(call, activation.variables)
-        return JailConda(folder / "prefix", activation.search, activation.programs, variables, needs_cuda)
+        programs = activation.programs.union(dict(SentPackages.of(call).programs))
+        return JailConda(folder / "prefix", activation.search, programs, variables, needs_cuda)
 
     def _activated(self, prefix: Path, plain: Activation, given: dict[str, str], run: Run) -> Activation:
         """Return the activation that begins with a file's variables, which no disk may get."""

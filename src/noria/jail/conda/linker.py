@@ -38,6 +38,39 @@ FORGET_WHEELS = (
     "and not (p.startswith('/packages/') and p[10:11].isdigit())]\n"
 )
 """A function's subprocesses inherit its ``PYTHONPATH``, whose wheels would hide the environment's own."""
+ADD_SENT = """
+import json, os, site, sys
+sent = json.loads(os.environ.get("NORIA_CONDA_SENT", "{}"))
+work = os.environ.get("NORIA_CONDA_WORK", "")
+folders = [os.path.join(work, name) for name in sent.get("folders", ())]
+for archive in sent.get("archives", ()):
+    folders.append("/tmp/.noria-" + os.path.basename(archive))
+    if not os.path.isdir(folders[-1]):
+        import contextlib, tempfile, zipfile
+        unpacked = tempfile.mkdtemp(prefix=".noria-", dir="/tmp")
+        try:
+            with zipfile.ZipFile(os.path.join(work, archive)) as source:
+                for entry in source.infolist():
+                    os.chmod(source.extract(entry, unpacked), entry.external_attr >> 16)
+        except (OSError, zipfile.BadZipFile) as error:
+            # Python would go on after an exception, perhaps with another version of the package.
+            os.write(2, ("cannot unpack " + archive + ": " + str(error) + "\\n").encode())
+            os._exit(1)
+        with contextlib.suppress(OSError):  # Another process has been faster.
+            os.rename(unpacked, folders[-1])
+at = sys.path.index(os.path.dirname(__file__))
+sys.path[at:at] = [os.path.abspath(folder) for folder in folders]
+for folder in folders[len(sent.get("folders", ())):]:
+    site.addsitedir(folder)
+if "NORIA_CONDA_PYTHONPATH" in os.environ and not sys.flags.ignore_environment:
+    search = map(os.path.abspath, os.environ["NORIA_CONDA_PYTHONPATH"].split(":"))
+    sys.path[:0] = [folder for folder in search if folder not in sys.path[:at]]
+"""
+"""The module that adds what `noria.jail.conda.sent` describes. It must run under any Python 3."""
+LOAD_SENT = (
+    "import os; {'NORIA_CONDA_SENT', 'NORIA_CONDA_PYTHONPATH'}.isdisjoint(os.environ) "
+    "or __import__('_noria_sent')\n"
+)
 
 
 class SetUpProblem(Exception):
@@ -164,7 +197,8 @@ def install_wheels() -> None:
 def compile_python() -> None:
     """Write the bytecode that no call could. As in conda, files that do not compile are left alone."""
     for sites in {one.resolve() for one in PREFIX.glob("lib/python*/site-packages")}:
-        (sites / "00-noria.pth").write_text(FORGET_WHEELS)
+        (sites / "00-noria.pth").write_text(FORGET_WHEELS + LOAD_SENT)
+        (sites / "_noria_sent.py").write_text(ADD_SENT)
         if os.access(python := PREFIX / "bin" / "python", os.X_OK):
             step("compiling Python files")
             command = [str(python), "-E", "-m", "compileall", "-q", str(sites.parent)]

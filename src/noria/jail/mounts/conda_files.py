@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
+from noria.jail.conda.sent import SentPackages
 from noria.jail.mounts.view import CPU_LIST, View
 from noria.jail.protocol.calls import Call
 
@@ -14,6 +15,7 @@ from noria.jail.protocol.calls import Call
 def conda_files(view: View, call: Call, packages: Sequence[Path]) -> dict[str, bytes]:
     """Return the files by their paths in that folder."""
     files = {Path(CPU_LIST).name: first_processors(Path(CPU_LIST).read_bytes(), call.cores)}
+    files |= {f"bin/{name}": script for name, script in SentPackages.of(call).launchers().items()}
     # The programs of wheels start a name like python3.12, which the environment may have too.
     for python in _wheels_pythons(view, call, packages):
         files[f"bin/{python.name}"] = f'#!/bin/sh\nexec {shlex.quote(str(python))} "$@"\n'.encode()

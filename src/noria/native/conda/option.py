@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -63,7 +63,9 @@ def source_of(option: CondaOption | LockedEnvironment | None) -> CondaSource:
         try:
             path = Path(expanded(name)).absolute()
             text = read_text(path)
-            return parse_lock(text)[1] if text.startswith(TITLE) else CondaFile(name, path, text)
+            if text.startswith(TITLE):
+                return replace(parse_lock(text)[1], folder=path.parent).checked()
+            return CondaFile(name, path, text)
         except RecipeError as error:
             raise error.about(repr(name)[:200]) from None
     if not isinstance(option, list | tuple):
@@ -135,10 +137,10 @@ class CondaLocks:
         subject = repr(source.name)[:200] if isinstance(source, CondaFile) else f"{list(source.specs)!r:.100}"
         try:
             if isinstance(source, CondaFile):
-                return self._of_file(source, target)
+                return replace(self._of_file(source, target), folder=source.path.parent).checked()
             if (kept := self._kept(source.digest, target)) is not None:
                 return kept[1]
-            environment = solve(source, target, "conda", PipSection(Path()))
+            environment = solve(source, target, "conda", PipSection(Path()), Path())
             self._keep(source.digest, target, environment, target.versions)
         except RecipeError as error:
             raise error.about(subject) from None
@@ -164,7 +166,10 @@ class CondaLocks:
             refuse_in_script(target)
             raise
         section = PipSection.of(recipe, folder)
-        recipe = replace(recipe, pip=tuple(dict.fromkeys(section.decisive)))
+        projects = section.project_files()
+        recipe = replace(
+            recipe, pip=tuple(dict.fromkeys([*section.decisive, *(text for _, text in projects)]))
+        )
         if lock := stated_lock(recipe):
             return LockedEnvironment(lock)
         is_current = origin is not None and origin.recipe == recipe.digest
@@ -181,12 +186,12 @@ class CondaLocks:
         if earlier is None and origin is not None:
             cause = "has a lock for another CUDA or glibc than you have chosen"
             tell(f"{file.name} {cause if is_current else 'has changed since its lock was made'}")
-        solved = solve(recipe, target, file.name, section) if earlier is None else earlier[1]
+        solved = solve(recipe, target, file.name, section, file.path) if earlier is None else earlier[1]
         system = target.versions if earlier is None else earlier[0].system
         environment = replace(solved, variables=recipe.variables)
-        included = tuple(section.included)
+        included = (*section.included, *section.project_files())
         origin = LockOrigin(
-            text_digest, recipe.digest, environment.digest, recipe.variables, included, system
+            text_digest, recipe.digest, environment.digest, recipe.variables, included, solved.built, system
         )
         self._keep(USED + recipe.digest, target, environment, system)
         try:
@@ -195,7 +200,7 @@ class CondaLocks:
             self._keep(recipe.digest, target, replace(solved, variables=()), system)
             outcome = f"cannot write {shown} ({error.strerror}), so other runs may get other versions"
         else:
-            count = len(solved.lock)
+            count = len(solved.lock) + len(solved.built)
             outcome = f"locked {count:,} {'package' if count == 1 else 'packages'} in {shown}"
         if earlier is None:
             tell(f"{file.name}: {outcome}")
@@ -214,8 +219,15 @@ class CondaLocks:
         with suppress(OSError):
             self._folder.parent.mkdir(0o700, parents=True, exist_ok=True)
             self._folder.mkdir(exist_ok=True)
-            recipe = name.removeprefix(USED)
-            origin = LockOrigin("", recipe, environment.digest, environment.variables, system=system)
+            origin = LockOrigin(
+                "",
+                name.removeprefix(USED),
+                environment.digest,
+                environment.variables,
+                (),
+                environment.built,
+                system,
+            )
             write_lock(lock_path(self._folder / name, target), origin, environment)
 
 
@@ -230,13 +242,21 @@ class CondaChoice:
         """Return the choice of a view. None keeps this one."""
         return self if option is None else CondaChoice(self.locks, source_of(option))
 
-    def applied_to(self, options: NativeCallOptions) -> NativeCallOptions:
-        """Return the options with the environment, or raise `ValueError`."""
+    def applied_to(self, options: NativeCallOptions, base: Path = Path()) -> NativeCallOptions:
+        """Return the options with the environment for calls in the folder `base`, or raise `ValueError`."""
         if self.source != LockedEnvironment():
             # A mistake in another option should not wait for the solver.
             replace(options, conda=()).header()
         found = self.locks.environment(self.source, has_gpus=bool(options.gpus))
-        return replace(options, conda=found.lock, conda_variables=found.variables)
+        return replace(options, conda=found.lock, conda_variables=found.call_variables(base))
+
+    def with_files(
+        self, files: Iterable[str | os.PathLike[str]] | None, options: NativeCallOptions, base: Path = Path()
+    ) -> Iterable[str | os.PathLike[str]] | None:
+        """Return the option ``files`` with those of the environment's built packages."""
+        own = self.locks.environment(self.source, has_gpus=bool(options.gpus)).files(base)
+        # The executor refuses a single path.
+        return files if not own or isinstance(files, str | bytes | os.PathLike) else [*(files or ()), *own]
 
 
 def lock_of(option: CondaOption | None, *, has_gpus: bool = False) -> tuple[str, ...]:

@@ -25,6 +25,8 @@ IncludedFiles: TypeAlias = tuple[tuple[str, str], ...]
 """The path of each file of ``-r``, from the environment's folder, and the hash of its text."""
 FILES_MAX: Final = 32
 """Also ends a file that includes itself."""
+PROJECT_FILES: Final = ("pyproject.toml", "setup.py", "setup.cfg", "requirements.txt")
+"""These usually decide what a local package needs."""
 _INCLUDE: Final = re.compile(
     r"""(?:-([rc])\s*|--(r)equirement[\s=]+|--(c)onstraint[\s=]+)["']?(?:file:(?!//))?(.+?)["']?"""
 )
@@ -34,12 +36,29 @@ _IDLE: Final = re.compile(
 )
 """Options that change no choice here. Only pip's settings can switch off the check of a certificate."""
 _HASH: Final = re.compile(r"\s+--hash[\s=]+sha256:([0-9a-f]{64})\b")
+_SOURCE: Final = re.compile(
+    r"(?:(?:-e|--editable)[\s=]*)?(?:[\w.-]+\s*(?P<extras>\[[^]]*\])?\s*@\s*)?(?:file:(?!//))?"
+    r"(?P<location>[^-\s]\S*?)(?P<late>\[[^]]*\])?(?P<marker>\s*;\s.*|\s+;.*)?"
+)
 _ARCHIVE: Final = re.compile(r".*\.(whl|zip|tar|tgz|tar\.(gz|bz2|xz))", re.IGNORECASE)
 """Such a word is a valid name too, but pip takes it for a file."""
 
 
 class DirectRequirement(RecipeError):
     """A line names a URL, a repository or a local path that gives no package for miners."""
+
+
+@dataclass(frozen=True, slots=True)
+class PipSource:
+    """A package that the client builds, from a URL, a folder, or a requirement without a wheel.
+
+    `wish` is a requirement with the line's extras and marker, and `subject` begins a sentence on the line.
+    """
+
+    location: str = field(repr=False)
+    wish: Requirement
+    subject: str
+    is_folder: bool = False
 
 
 @dataclass(slots=True, repr=False)
@@ -50,8 +69,6 @@ class PipSection:
     ----------
     indexes
         The option and the URL of each line that names an index.
-    sources
-        For each line with a URL, a repository or a local path, the start of a sentence on it.
     hashes, places
         The SHA-256 hashes that a package's file may have, and the line that names the package.
     decisive
@@ -61,7 +78,7 @@ class PipSection:
     folder: Path
     requirements: list[str] = field(default_factory=list)
     constraints: list[str] = field(default_factory=list)
-    sources: list[str] = field(default_factory=list)
+    sources: list[PipSource] = field(default_factory=list)
     indexes: list[tuple[str, str]] = field(default_factory=list)
     allows_prereleases: bool = False
     hashes: dict[str, set[str]] = field(default_factory=dict)
@@ -74,9 +91,15 @@ class PipSection:
         """Read a recipe's section."""
         section = cls(folder)
         section.read(((line, recipe.places.get(line, "a line")) for line in recipe.pip), Path())
-        if len(set(section.requirements)) > LOCK_LINES_MAX:
+        if len({*section.requirements, *(each.location for each in section.sources)}) > LOCK_LINES_MAX:
             raise RecipeError(f"has more than {LOCK_LINES_MAX} packages for pip: divide it between the calls")
         return section
+
+    def project_files(self) -> IncludedFiles:
+        """Return the `PROJECT_FILES` of the local packages."""
+        names = [Path(one.location, name) for one in self.sources if one.is_folder for name in PROJECT_FILES]
+        present = (name for name in names if (self.folder / name).is_file())
+        return tuple((str(name), _digest(read_text(self.folder / name))) for name in present)
 
     def read(self, lines: Iterable[tuple[str, str]], within: Path, *, is_constraint: bool = False) -> None:
         """Take lines with their places, from a file that lies in the subfolder `within`."""
@@ -126,11 +149,14 @@ class PipSection:
             self.indexes.append((index[1], index[2]))
         elif line == "--pre":
             self.allows_prereleases = True
-        elif requirement or re.match(r"-e|--editable|[.~]|[^-].*[/\\]", line):
-            self.sources.append(subject)
+        elif (found := _SOURCE.fullmatch(line)) and (requirement or re.search(r"^[-.~]|[/\\]", line)):
+            wish = _parsed(f"source{found['extras'] or found['late'] or ''} {found['marker'] or ''}")
+            if wish is None:
+                raise RecipeError(f"{subject}: correct its extras or its marker")
+            self.sources.append(PipSource(found["location"], wish, subject, "://" not in found["location"]))
         elif re.search(r"(^|\s)-", line):
             raise RecipeError(
-                f"{subject}: remove the option. Only -r and -c with a file, an index with a URL, "
+                f"{subject}: remove the option. Only -r and -c with a file, an index with a URL, -e, "
                 "--pre and --hash=sha256 apply"
             )
         else:

@@ -4,6 +4,7 @@ Conda runs ``pip install --upgrade`` in the new environment. So a package that t
 newest fitting version, and any other that conda has installed stays unless a requirement excludes it.
 To the same end, uv gets each of conda's distributions as a preferred version with conda's own dependencies,
 and as an empty wheel in case the index has none. Those that it chooses stay out of the lock.
+A package that the client has built counts as one of them, with a fixed version.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ import re
 import sys
 import tomllib
 import venv
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 from zipfile import ZipFile
@@ -31,8 +32,10 @@ from packaging.version import InvalidVersion, Version
 from noria.jail.conda.channels import INSTALL_EXTRA
 from noria.jail.conda.locks import SUBDIRS, WHEEL_LINE, WHEELS, CondaArchive
 from noria.jail.packages.index import pip_settings
+from noria.jail.protocol.calls import PLATFORMS
+from noria.native.conda.built import BuiltPackage, store
 from noria.native.conda.channel_names import without_secrets
-from noria.native.conda.pip_section import PipSection
+from noria.native.conda.pip_section import DirectRequirement, PipSection, PipSource
 from noria.native.conda.recipes import RecipeError, lines_to_change
 from noria.native.conda.solver_process import PROBLEM_CHARACTERS_MAX, SolverClock
 from noria.native.dependencies.private_indexes import has_private
@@ -41,6 +44,7 @@ from noria.work.distributions import normalised, parse
 
 UV_GLIBCS: Final = (17, 28, *range(31, 41))
 """The minor versions of glibc for which uv can solve."""
+BUILDS_MAX: Final = 64
 _OLD_TAGS: Final = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 _PYTHON: Final = re.compile(r"python-(3\.\d+\.\d+)[^-]*-[^-]+?(_cp3\d+t)?\.(?:conda|tar\.bz2)")
 _VARIABLES: Final = {
@@ -50,10 +54,15 @@ _VARIABLES: Final = {
     "PIP_TRUSTED_HOST": "UV_INSECURE_HOST",
 }
 """uv's names for pip's settings. Its own are ignored, since miners and all other wheels follow pip's."""
+_BUILD_VARIABLES: Final = {"CC": "false", "CXX": "false", "FC": "false", "GIT_TERMINAL_PROMPT": "0"}
+"""A build with compiled code would be refused, so it fails at once instead of after minutes."""
 
 
 class NoWheels(RecipeError):
     """The index's wheels do not meet the requirements. uv takes one that refuses a token for empty."""
+
+    lacking = ""
+    """A package that the index has only as source."""
 
 
 class CondaDistribution(msgspec.Struct, frozen=True):
@@ -66,20 +75,30 @@ class CondaDistribution(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class WheelSolver:
-    """Gives the lines of a lock for a `section`, or raises `RecipeError`. `glibc` is its minor version."""
+    """Gives the lines of a lock for the `section` of a `file`, or raises `RecipeError`.
+
+    Attributes
+    ----------
+    glibc
+        Its minor version.
+    built
+        The packages that it has built, by their names.
+    """
 
     python: str
     is_free_threaded: bool
     processor: str
     glibc: int
     section: PipSection
+    file: Path
     clock: SolverClock
     scratch: Path
+    built: dict[str, BuiltPackage] = field(default_factory=dict)
 
     @classmethod
     @contextmanager
     def for_lock(
-        cls, lock: Sequence[str], glibc: str, section: PipSection, clock: SolverClock
+        cls, lock: Sequence[str], glibc: str, section: PipSection, file: Path, clock: SolverClock
     ) -> Iterator[WheelSolver]:
         """Give the solver for the Python among a lock's conda packages."""
         processors = {subdir: processor for processor, subdir in SUBDIRS.items()}
@@ -88,24 +107,32 @@ class WheelSolver:
             if (found := _PYTHON.fullmatch(archive.file)) and archive.subdir in processors:
                 with TemporaryDirectory(prefix="noria-pip-") as scratch:
                     platform = processors[archive.subdir], minor
-                    yield cls(found[1], bool(found[2]), *platform, section, clock, Path(scratch))
+                    yield cls(found[1], bool(found[2]), *platform, section, file, clock, Path(scratch))
                 return
         raise RecipeError("has packages for pip, but no Python 3: add python to conda's packages")
 
-    def beside(self, provided: Sequence[CondaDistribution]) -> list[str]:
+    def beside(self, provided: Sequence[CondaDistribution], *, is_export: bool) -> list[str]:
         """Return the wheels that the section needs beside, or in place of, what conda has `provided`."""
-        installed = {normalised(each.name): each for each in provided if _is_usable(each)}
+        condas = {normalised(each.name): each for each in provided if _is_usable(each)}
+        own, pins = self._build_sources()
         lines = []
-        for package in self._compile(self.section.requirements, installed):
-            own = installed.get(package["name"])
-            if own is not None and Version(own.version) == Version(package["version"]):
+        for package in self._solution([*self.section.requirements, *pins], condas | own, is_export=is_export):
+            name, version = package["name"], package["version"]
+            replaced = condas.get(name)
+            if replaced is not None and Version(replaced.version) == Version(version):
                 continue
-            if own is not None:
+            if replaced is not None:
                 tell(
-                    f"{self.clock.subject}: pip replaces conda's {own.name} {own.version} with "
-                    f"{package['version']}. To keep it, put {own.name}=={own.version} in the pip: section"
+                    f"{self.clock.subject}: pip replaces conda's {replaced.name} {replaced.version} with "
+                    f"{version}. To keep it, put {replaced.name}=={replaced.version} in the pip: section"
                 )
-            lines.append(self._line(package))
+            if name in own:
+                continue
+            if package.get("wheels") or "sdist" not in package:
+                lines.append(self._line(package))
+            else:
+                hashes = "".join(f" --hash=sha256:{each}" for each in self.section.hashes.get(name, ()))
+                self.build(PipSource(f"{name}=={version}{hashes}", Requirement(name), self._needs(package)))
         if self.section.indexes:
             tell(f"{self.clock.subject}: the miners' owners must have its index in pip's extra-index-url")
         return lines
@@ -118,6 +145,85 @@ class WheelSolver:
             if len(pins) > 1:
                 return [*self.exactly(pins[: len(pins) // 2]), *self.exactly(pins[len(pins) // 2 :])]
         return []
+
+    def build(self, source: PipSource) -> CondaDistribution:
+        """Build a package, which runs its code as pip would, and add it to `built`."""
+        line = source.location
+        if source.is_folder:
+            folder = (self.section.folder / Path(line).expanduser()).resolve()
+            if not any((folder / name).is_file() for name in ("pyproject.toml", "setup.py")):
+                raise DirectRequirement(
+                    f"{source.subject}, which is no folder with a pyproject.toml or setup.py: name such a "
+                    "folder, a repository, a URL or a release"
+                )
+            line = f"-e {folder.as_uri()}"
+        if len(self.built) >= BUILDS_MAX:
+            raise RecipeError(f"needs more than {BUILDS_MAX} packages built: list some among conda's")
+        tell(f"{self.clock.subject}: {source.subject}, which this machine builds")
+        installed = Path(mkdtemp(dir=self.scratch))
+        # In this mode, setuptools names the source's folder instead of installing an import hook.
+        options = ["--config-settings=editable_mode=compat"] * source.is_folder
+        options += ["--no-deps", "--link-mode=copy", f"--target={installed}", f"--python={sys.executable}"]
+        if problem := self._run(["install", "-r", "-", *options], line, {}):
+            raise DirectRequirement(
+                f"{source.subject}, which cannot be built here as pure Python: check it, or list it among "
+                f"conda's packages.\n{_shortened(problem)}"
+            )
+        try:
+            package, requires = store(installed, self.file, source.subject)
+        except OSError as error:
+            raise RecipeError(
+                f"{source.subject}, which cannot be stored beside it: {error.strerror}"
+            ) from error
+        self.built[package.name] = package
+        return CondaDistribution(package.name, package.version, tuple(requires))
+
+    def _build_sources(self) -> tuple[dict[str, CondaDistribution], list[str]]:
+        """Build the section's sources, and those that they name by URL. Return them, and their pins."""
+        own = {}
+        pins = []
+        waiting = [each for each in self.section.sources if self._applies(each.wish, ())]
+        known: dict[str, CondaDistribution] = {}
+        for source in waiting:
+            one = known[source.location] = known.get(source.location) or self.build(source)
+            pin = f"{one.name}[{','.join(sorted(source.wish.extras))}]=={one.version}"
+            if pin in pins:
+                continue
+            own[one.name] = one
+            pins.append(pin)
+            for need in filter(None, map(parse, one.requires)):
+                if need.url and self._applies(need, source.wish.extras):
+                    waiting.append(PipSource(need.url, need, f"needs {need.name} for {one.name}"))
+        return own, pins
+
+    def _applies(self, requirement: Requirement, extras: Iterable[str]) -> bool:
+        system = {**PLATFORMS[0], "platform_machine": self.processor, "python_full_version": self.python}
+        system["python_version"] = self.python.rpartition(".")[0]
+        marker = requirement.marker
+        return marker is None or any(marker.evaluate({**system, "extra": each}) for each in ("", *extras))
+
+    def _solution(
+        self, requirements: Sequence[str], installed: Mapping[str, CondaDistribution], *, is_export: bool
+    ) -> list[dict[str, Any]]:
+        """Solve with wheels, and with the source of each package for which uv finds none.
+
+        An export lists what pip has installed one by one, so its versions may contradict each other.
+        """
+        overrides = self.scratch / "overrides.txt"
+        options: list[str] = []
+        while True:
+            try:
+                return self._compile(requirements, installed, *options)
+            except NoWheels as error:
+                lacking = f"--no-binary={error.lacking}"
+                if error.lacking and lacking not in options and len(options) < BUILDS_MAX:
+                    options.append(lacking)
+                elif is_export and not overrides.exists():
+                    tell(f"{self.clock.subject}: taking its versions for pip even where they conflict")
+                    overrides.write_text("\n".join(requirements))
+                    options.append(f"--overrides={overrides}")
+                else:
+                    raise
 
     def _compile(
         self, requirements: Sequence[str], installed: Mapping[str, CondaDistribution], *options: str
@@ -159,7 +265,9 @@ class WheelSolver:
         configuration.write_text("\n".join(lines), "utf-8")
         command = [_uv(), "pip", *words, "--quiet", "--color=never", "--system-certs"]
         command += [f"--cache-dir={self.scratch / 'cache'}", f"--config-file={configuration}"]
-        done = self.clock.run([*command, f"--python-version={self.python}"], given.encode(), variables)
+        done = self.clock.run(
+            [*command, f"--python-version={self.python}"], given.encode(), variables | _BUILD_VARIABLES
+        )
         # Some indexes have their token in the path.
         log = re.sub(
             r"(https?://[^/\s]+/)\S+", r"\1...", without_secrets(done.stderr.decode(errors="replace"))
@@ -167,17 +275,20 @@ class WheelSolver:
         return " ".join(log.split()) or f"status {done.returncode}" if done.returncode else ""
 
     def _failure(self, log: str) -> RecipeError:
-        words = log[:PROBLEM_CHARACTERS_MAX]
-        lines = lines_to_change(log, self.section.places)
-        if "No solution found" not in log:
+        words = _shortened(log)
+        lines = lines_to_change(log.partition("The build backend")[0], self.section.places)
+        if not re.search("No solution found|Failed to (download and )?build", log):
             return RecipeError(
                 f"cannot get its packages for pip: check the network and pip's settings.{lines}\n{words}"
             )
-        return NoWheels(
+        error = NoWheels(
             f"has packages for pip that no wheels for Python {self.python} and glibc 2.{self.glibc} "
-            "satisfy: check the names, the versions and any token of the index, and list a package "
+            "satisfy: check the names, the versions and any token of the index, and list a compiled package "
             f"without a wheel among conda's packages.{lines}\n{words}"
         )
+        if lacking := re.search(r"Wheels are required for `([\w.-]+)`", log):
+            error.lacking = lacking[1]
+        return error
 
     def _needs(self, package: Mapping[str, Any]) -> str:
         place = self.section.places.get(package["name"])
@@ -217,6 +328,12 @@ class WheelSolver:
         interpreter = f"cp{version[0]}{version[1]}"
         abi = interpreter + ("m" if version < (3, 8) else "t" if self.is_free_threaded else "")
         return [*cpython_tags(version, [abi], platforms), *compatible_tags(version, interpreter, platforms)]
+
+
+def _shortened(log: str) -> str:
+    """Keep both ends of uv's words, since a build's own error comes last."""
+    half = PROBLEM_CHARACTERS_MAX // 2
+    return log if len(log) <= 2 * half else f"{log[:half]} ... {log[-half:]}"
 
 
 def _uv() -> str:

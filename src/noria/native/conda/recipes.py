@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from noria.jail.conda.channels import INSTALL_EXTRA
 from noria.jail.conda.locks import LOCK_LINES_MAX
+from noria.jail.conda.sent import SEARCH_VARIABLE
 from noria.jail.protocol.calls import JAILS_VARIABLES
 from noria.primitives.decoding import decode_text
 from noria.primitives.errors import InvalidOption
@@ -32,6 +33,8 @@ PIP_PIN: Final = "# noria-pip: "
 _KEYS: Final = ("channels", "dependencies", "variables")
 _IDLE_KEYS: Final = ("name", "prefix", "platforms", "category")
 _PIXI_LOCK: Final = re.compile(r"version: \d+\r?\n(platforms|environments):")
+_LISTED: Final = re.compile(r"([\w.-]+)=([\w.+!-]+)=([\w.+]+)")
+"""A line of ``conda list --export``."""
 _EXTRAS: Final = re.compile(r"(?<=\w)\[[\w, -]+\]")
 _SYSTEMS: Final = (
     "linux|linux32|linux64|unix|x86|x86_64|aarch64|win|win32|win64|osx|osx64|arm64|ppc64le|s390x"
@@ -140,6 +143,8 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
     if _PIXI_LOCK.match(text):
         notes = ["takes the default environment, without the manifest's tasks and activation"]
         return CondaRecipe((hashlib.sha256(text.encode()).hexdigest(),), notes=tuple(notes), pixi=text)
+    if lines and all(map(_LISTED.fullmatch, lines)):
+        return _listed_recipe(text)
     sections = _mapping(_document(text))
     if "dependencies" not in sections:
         raise RecipeError(
@@ -165,6 +170,18 @@ def recipe_of_text(text: str, subdir: str) -> CondaRecipe:
         raise RecipeError(f"has more than {CHANNELS_MAX} channels: remove some")
     variables = _variables(sections.get("variables"))
     return CondaRecipe(_specs(specs), channels, False, variables, tuple(notes), tuple(pip), places | pip)
+
+
+def _listed_recipe(text: str) -> CondaRecipe:
+    """Read the output of ``conda list --export``, which gives pip's packages the build ``pypi_0``."""
+    specs: dict[str, str] = {}
+    pip = {}
+    for number, line in enumerate(text.split("\n"), start=1):
+        if (found := _LISTED.fullmatch(line.strip())) and found[3] == "pypi_0":
+            pip[f"{found[1]}=={found[2]}"] = f"line {number}"
+        elif found:
+            specs[found[0]] = f"line {number}"
+    return CondaRecipe(_specs(specs), pip=tuple(pip), places=specs | pip)
 
 
 def _specs(given: Iterable[object]) -> tuple[str, ...]:
@@ -305,7 +322,9 @@ def _variables(node: yaml.Node | None) -> tuple[tuple[str, str], ...]:
         )
     variables = {name: _text(value, "a variable") for name, value in _mapping(node).items()}
     for name, value in _mapping(node).items():
-        if name in JAILS_VARIABLES:
+        if name == "PYTHONPATH":
+            variables[SEARCH_VARIABLE] = variables.pop(name)
+        elif name in JAILS_VARIABLES:
             raise RecipeError(f"sets {name} {_line(value)}, as the jail does itself: remove that line")
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             raise RecipeError(f"has {name!r:.40} in place of a variable's name: correct it")

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote, urlsplit
 
 import msgspec
 
@@ -19,7 +19,7 @@ from noria.jail.conda.locks import LINE, LOCK_LINES_MAX, NOARCH, SUBDIRS, WHEEL_
 from noria.market.requester.inside import current_grant
 from noria.native.conda.channel_names import USUAL, ChannelNames, shown, without_secrets
 from noria.native.conda.lock_files import LockedEnvironment
-from noria.native.conda.pip_section import DirectRequirement, PipSection
+from noria.native.conda.pip_section import PipSection
 from noria.native.conda.pip_solving import CondaDistribution, WheelSolver
 from noria.native.conda.recipes import CondaRecipe, RecipeError, lines_to_change
 from noria.native.conda.solver_process import PROBLEM_CHARACTERS_MAX, SolverClock
@@ -112,34 +112,48 @@ def refuse_in_script(target: SolveTarget) -> None:
         )
 
 
-def solve(recipe: CondaRecipe, target: SolveTarget, subject: str, section: PipSection) -> LockedEnvironment:
-    """Return a new lock, or raise `RecipeError`. `subject` names the recipe in the lines of progress."""
+def solve(
+    recipe: CondaRecipe, target: SolveTarget, subject: str, section: PipSection, file: Path
+) -> LockedEnvironment:
+    """Return a new lock, or raise `RecipeError`. `subject` names the recipe in the lines of progress.
+
+    The packages that the `section` needs built are stored beside the recipe's `file`.
+    """
     refuse_in_script(target)
-    if section.sources:
-        raise DirectRequirement(
-            f"{section.sources[0]}: miners install no URL, repository or local path, so name a release from "
-            "the index or from conda, or send the code with the call's files"
-        )
     if not has_rattler():
         raise RecipeError(f"has no current lock, and solving needs py-rattler: {INSTALL_EXTRA}")
     names = ChannelNames()
+    is_pixi = bool(recipe.pixi)
     wheels: list[str] = []
     provided: Sequence[CondaDistribution] = ()
-    if recipe.pixi:
-        recipe, wheels = _read_pixi(recipe.pixi, target, subject)
+    if is_pixi:
+        recipe, wheels = _read_pixi(recipe.pixi, target, subject, section)
     if recipe.is_explicit:
         lock = _completed(_stated_hashes(recipe, names), names, target, subject)
     else:
         lock, provided = _solved(recipe, names, target, subject)
-    if pins := section.requirements:
+    built = {}
+    if section.requirements or section.sources:
         # uv does not report which releases it has skipped.
-        caveat = "; where pip would build a release, an older one's wheel is taken"
-        tell(f"{subject}: choosing the wheels for pip{'' if recipe.is_explicit else caveat}")
-        clock = SolverClock(subject, SOLVE_SECONDS)
-        with WheelSolver.for_lock(lock, target.versions["GLIBC"], section, clock) as solver:
-            wheels = solver.exactly(pins) if recipe.is_explicit else solver.beside(provided)
+        caveat = (
+            "" if recipe.is_explicit else "; where pip would build a release, an older one's wheel is taken"
+        )
+        tell(f"{subject}: choosing the wheels for pip{caveat}")
+        with WheelSolver.for_lock(
+            lock, target.versions["GLIBC"], section, file, SolverClock(subject, SOLVE_SECONDS)
+        ) as solver:
+            if is_pixi:
+                for source in section.sources:
+                    solver.build(source)
+            else:
+                wheels = (
+                    solver.exactly(section.requirements)
+                    if recipe.is_explicit
+                    else solver.beside(provided, is_export=recipe.is_export)
+                )
+            built = solver.built
     _check_count(len(lock) + len(wheels))
-    return LockedEnvironment(tuple(sorted([*lock, *wheels])))
+    return LockedEnvironment(tuple(sorted([*lock, *wheels])), built=tuple(built.values()))
 
 
 def _solved(
@@ -168,8 +182,10 @@ def _solved(
     ), answer.distributions
 
 
-def _read_pixi(text: str, target: SolveTarget, subject: str) -> tuple[CondaRecipe, list[str]]:
-    """Return a ``pixi.lock`` as an explicit recipe, and the lines of its wheels."""
+def _read_pixi(
+    text: str, target: SolveTarget, subject: str, section: PipSection
+) -> tuple[CondaRecipe, list[str]]:
+    """Return a ``pixi.lock`` as an explicit recipe and the lines of its wheels. `section` gets the rest."""
     answer = _run_tool({"pixi": text, "subdir": target.subdir}, subject)
     if answer.kind:
         raise RecipeError(f"is no valid pixi.lock ({without_secrets(answer.problem):.300}): run `pixi lock`")
@@ -179,13 +195,20 @@ def _read_pixi(text: str, target: SolveTarget, subject: str) -> tuple[CondaRecip
     urls = []
     wheels = []
     for is_for_pip, location, sha256 in answer.locked:
-        line = f"{WHEELS}{unquote(location.rpartition('/')[2])}#{sha256}"
+        url = urlsplit(location.removeprefix("direct+"))
+        line = f"{WHEELS}{unquote(url.path.rpartition('/')[2])}#{sha256}"
         if not is_for_pip:
             urls.append(f"{location}#{sha256}")
         elif location.startswith("http") and re.fullmatch(WHEEL_LINE, line):
             wheels.append(line)
+        elif url.scheme.startswith("git+"):
+            # Pixi writes the commit where pip expects the subfolder.
+            inner = "".join(f"subdirectory={one}" for one in parse_qs(url.query).get("subdirectory", ()))
+            pinned = f"{location.partition('#')[0].partition('?')[0]}@{url.fragment}#{inner}"
+            section.read([(pinned.removesuffix("#"), "the lock")], Path())
         else:
-            raise DirectRequirement(f"has {shown(location)}, which is no wheel of an index: replace it")
+            checked = f"{url.geturl()}#sha256={sha256}" if url.scheme and sha256 else url.geturl()
+            section.read([(f"-e {checked}", "the lock")], Path())
     return CondaRecipe(tuple(urls), is_explicit=True), wheels
 
 

@@ -146,8 +146,10 @@ def read_project(
     check_words(argv, base)
     variables = parse_variables(env)
     environment = LockedEnvironment() if conda is None else _lock(conda)
-    conda_variables = tuple(sorted(dict(environment.variables).keys() - variables.keys()))
-    variables = dict(environment.variables) | variables
+    stated = dict(environment.call_variables(base, is_absolute=True))
+    conda_variables = tuple(sorted(stated.keys() - variables.keys()))
+    variables = stated | variables
+    files = [*files, *environment.files(base)]
     try:
         tree = _list(base, files)
         if _lock_rules(argv, tree):
