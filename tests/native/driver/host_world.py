@@ -112,7 +112,7 @@ class HostWorld(World):
         grant=None,
         start=("sh", "-c"),
         keeps_files=False,
-        env=(),
+        further_env=(),
         data=b"",
         **changes,
     ):
@@ -129,7 +129,7 @@ class HostWorld(World):
         fields = {
             "command": (*terms.COMMAND, *start, script),
             "env": (
-                *env,
+                *further_env,
                 (terms.GRANT_VARIABLE, terms.encode_grant(grant)),
                 (terms.KEEP_VARIABLE, "1" * keeps_files),
                 (terms.KEY_VARIABLE, "5ec2e7" * 8),

@@ -33,7 +33,7 @@ async def test_a_script_keeps_its_python_and_its_environment_across_restarts(wor
     released = threading.Event()
     channel.on_request = lambda _: released.wait(60)
     world.channels[channel.name] = channel.url
-    variables = {"env": (("GREETING", "llo"),), "conda_variables": ("GREETING",)}
+    variables = {"further_env": (("GREETING", "llo"),), "conda_variables": ("GREETING",)}
     assert not (await world.order(SCRIPT, start=("python3", "-c"), conda=lock, **variables))[1]
     waiting = await world.eventually(world.state, lambda state: "conda package 1 of 1" in state.reason)
     assert waiting.phase == "stored"

@@ -50,18 +50,12 @@ def read_input(*, is_needed: bool) -> bytes:
     if is_file:
         is_shared = os.lseek(descriptor, 0, os.SEEK_CUR) or 0 in (held or ())
         data = b"" if is_shared else os.pread(descriptor, INPUT_BYTES_MAX + 1, 0)
-    elif (
-        held is None
-        or 0 in held
-        or (
-            (held or is_socket)
-            and not is_needed
-            and not select.select([descriptor], [], [], CALLER_SECONDS)[0]
-        )
-    ):
+    elif held is None or 0 in held:
         return b""
     else:
-        data = _read_pipe(descriptor)
+        may_be_unused = (held or is_socket) and not is_needed
+        is_unused = may_be_unused and not select.select([descriptor], [], [], CALLER_SECONDS)[0]
+        data = b"" if is_unused else _read_pipe(descriptor)
     if len(data) > INPUT_BYTES_MAX:
         raise BadArgument(f"standard input exceeds {INPUT_BYTES_MAX >> 20} MiB: {AS_FILE}")
     if data and (secret := secret_in("", data)):
