@@ -333,6 +333,7 @@ async def test_a_script_without_money_waits_only_while_a_refund_is_due(chain) ->
         ({}, AWAITS_MONEY, 1, True),
         ({}, AWAITS_MONEY, 2, False),
         ({"pid": os.getpid()}, "", 0, False),
+        ({"pid": os.getppid()}, "", 0, False),
         ({"is_alive": False}, "", 0, False),
     ],
 )
@@ -359,6 +360,7 @@ async def test_the_search_for_a_script_s_jobs_stops_at_its_submission(chain, mon
     await script.open()
     await fill(script)
     job = await chain.open(script.key, SESSION.address, 100 * NOR)
+    chain.finalise()
     read_job = AsyncMock(side_effect=search.read_job)
     monkeypatch.setattr(search, "read_job", read_job)
     if is_inside:
@@ -368,3 +370,22 @@ async def test_the_search_for_a_script_s_jobs_stops_at_its_submission(chain, mon
     else:
         await settle_finally(script)
     assert min(call.args[1] for call in read_job.await_args_list) >= 3
+
+
+async def test_a_reorganisation_cannot_hide_a_job_among_those_that_a_search_has_skipped(
+    chain, monkeypatch
+) -> None:
+    monkeypatch.setattr(search, "READS", 1)
+    job = await chain.open(WALLET, SESSION.address, NOR)
+    for _ in range(3):
+        await chain.open(OTHER, SESSION.address, NOR)
+    since = chain.market.block
+
+    async def on_lost_branch(access, number):
+        return await read_job(access, max(number, job + 1))
+
+    with monkeypatch.context() as lost:
+        lost.setattr(search, "read_job", on_lost_branch)
+        assert not (await search.find_jobs(chain, WALLET.address, ended=0, since_block=since)).jobs
+    found = await search.find_jobs(chain, WALLET.address, ended=0)
+    assert [each.job.number for each in found.jobs] == [job]

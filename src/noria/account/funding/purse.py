@@ -41,11 +41,16 @@ async def purse_refusal(access: ChainAccess, account: Address) -> GroupDeclines:
 def _keys_of_other_steps() -> set[Address]:
     """Return the session keys of the jobs that can end without this one, so that no two wait for each other.
 
-    This process may keep its own other jobs open until this one has ended.
+    This process and its ancestors may keep their jobs open until this one has ended.
     """
+    import psutil
+
+    waiting = {os.getpid()}
+    with suppress(psutil.Error):
+        waiting.update(each.pid for each in psutil.Process().parents())
     with suppress(JournalError, msgspec.DecodeError), closing(JobJournal()) as journal:
         live = [row for row in journal.jobs() if row.state in LIVE_STATES and row.is_alive]
-        others = [row for row in live if row.pid != os.getpid() and not _lacks_money(row)]
+        others = [row for row in live if row.pid not in waiting and not _lacks_money(row)]
         return {PrivateKey(row.session_key).address for row in others}
     return set()
 

@@ -136,9 +136,11 @@ async def _search(
                 settled = min(settled, number - 1)
             if job is not None and job.requester == account:
                 searched.own.setdefault(number, None)
-        # Jobs are numbered in the order of their openings, so all below an early one are early too.
-        is_early = numbers[0] < searched.low and read[0] is not None and read[0].opened_block < since_block
-        searched.low = 1 if is_early else min(searched.low, numbers[0])
+        # Jobs are numbered in the order of their openings, so the search may skip all below one that is too
+        # old. That one must be final, or a reorganisation could give a skipped number to the account's job.
+        is_early = read[0] is not None and read[0].opened_block < min(since_block, final + 1)
+        if numbers[0] < searched.low:
+            searched.low = 1 if is_early else numbers[0]
         searched.high = max(searched.high, numbers[-1])
         if time.monotonic() > end:
             break

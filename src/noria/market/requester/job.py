@@ -299,6 +299,7 @@ class JobRunner:
         counts = asdict(self.scheduler.counts)
         view = self.lifecycle.view()
         benched = {each.claimant.index for each in self.assignments if each.index in self.scheduler.benched}
+        lack_of_money = self.lifecycle.top_ups.patience.problem if self.scheduler.waiting else ""
         return replace(
             view,
             assignments=tuple(replace(each, sits_out=each.index in benched) for each in view.assignments),
@@ -309,6 +310,6 @@ class JobRunner:
             waiting=self.scheduler.waiting,
             max_running=self._config.max_running or 0,
             held_back=self.scheduler.held_back,
-            problem=self.lifecycle.problem or (PAUSED if self.scheduler.is_paused() else ""),
+            problem=self.lifecycle.problem or (PAUSED if self.scheduler.is_paused() else lack_of_money),
             **{name: value for name, value in counts.items() if name in JobView.__struct_fields__},
         )

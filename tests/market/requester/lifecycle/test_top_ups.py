@@ -74,7 +74,12 @@ async def test_calls_wait_a_limited_time_for_a_silent_sponsor(monkeypatch, off_s
         job.chain.allowance = NOR
         job.chain.is_sponsor_up = False
         units = order(job, 3)
-        await asyncio.sleep(off_seconds)
+        await asyncio.sleep(25)
+        # A script's other steps read this in the journal, and then do not wait for this job's refund.
+        view = job.runner.view()
+        assert (patience.AWAITS_MONEY in view.problem, view.waiting) == (True, 3)
+        await asyncio.sleep(off_seconds - 25)
         job.chain.is_sponsor_up = True
         await asyncio.wait([each.future for each in units], timeout=60)
         assert errors(units) == expected
+        assert patience.AWAITS_MONEY not in job.runner.view().problem
