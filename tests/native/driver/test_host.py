@@ -170,6 +170,20 @@ async def test_a_script_that_fails_during_an_update_starts_again_once(world, mon
     assert (ended.exit_code, ended.starts) == (1, 2)
 
 
+def test_another_environment_that_links_to_noria_s_files_is_no_update(tmp_path, monkeypatch):
+    (installed := tmp_path / "installed.py").touch()
+    monkeypatch.setattr("noria.__file__", str(installed))
+    before = supervisor.installation()
+    changed_at = installed.stat().st_ctime_ns
+    while installed.stat().st_ctime_ns == changed_at:
+        os.link(installed, tmp_path / "link.py")
+        (tmp_path / "link.py").unlink()
+    assert supervisor.installation() == before
+    (tmp_path / "new.py").touch()
+    (tmp_path / "new.py").replace(installed)
+    assert supervisor.installation() != before
+
+
 async def test_a_restart_waits_for_a_late_order_and_deletes_no_sent_file(world, monkeypatch):
     await world.order(f"echo x >> table; {FOR_EVER}", {"table": b"head\n"})
     await world.printed("ready")

@@ -379,7 +379,7 @@ class Driver:
             if loop.time() >= kill_at or not self._may_clean_up or run.limit_ends_at is None:
                 run.stop()
 
-    def _record(self, ended: Ended, installed: int | None) -> None:
+    def _record(self, ended: Ended, installed: tuple[int, int] | None) -> None:
         stored = self.stored
         stored.milliseconds = max(1, ended.milliseconds)
         if ended.status is Status.OK:

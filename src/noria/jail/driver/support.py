@@ -103,12 +103,14 @@ def packages_for(view: View, call: Call) -> tuple[str, ...]:
     return tuple(sorted(packages.values()))
 
 
-def installation() -> int | None:
+def installation() -> tuple[int, int] | None:
     """Return a value that changes when an update replaces the files of Noria, which running jails see too."""
     try:
-        return Path(noria.__file__).stat().st_ctime_ns
+        status = Path(noria.__file__).stat()
     except OSError:
         return None
+    # The change time would also move when uv links the same file into another environment.
+    return status.st_ino, status.st_mtime_ns
 
 
 @cache

@@ -506,9 +506,8 @@ class UnitScheduler:
             assignment = unit.assignment
             unit.native.stop(may_be_resumed=assignment.closing and not assignment.is_called_off)
             if unit.is_installing:
-                self._loop.call_soon(
-                    self._reschedule, assignment
-                )  # It has no future whose end would do this.
+                # Such a call has no future, whose end would do this.
+                self._loop.call_soon(self._reschedule, assignment)
 
     def _begin(self, unit: OrderedUnit) -> None:
         if unit.native is not None:

@@ -143,7 +143,8 @@ class AutomaticTopUps:
             return
         self._attempted_wei, ample = self._due
         try:
-            # A driver's top-up may empty the purse. Any other may wait for a sponsor, and hold up openings.
+            # A driver takes the wallet's turn, because its top-up may empty the purse that other steps count
+            # on. Other jobs do not: they may wait for a sponsor here, which would hold up all openings.
             async with nullcontext() if self.keeps_reserve else self._chain.turn(bool):
                 await self._top_up(await self._obtain(self._attempted_wei, ample))
         finally:

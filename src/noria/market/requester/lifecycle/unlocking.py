@@ -114,7 +114,8 @@ async def _turn(name: str, limit_seconds: float, gives_up: Callable[[], bool] = 
                     while not (try_lock(file) or gives_up()):
                         await asyncio.sleep(TURN_POLL_SECONDS)
             except TimeoutError:
-                # A suspended program, or the forked child of a dead one, would delay all later ones too.
+                # The holder is suspended, or is the forked child of a dead program. Later programs lock a new
+                # file, so that they need not wait as well.
                 path.unlink()
             stack.callback(release_lock, file)
         yield
