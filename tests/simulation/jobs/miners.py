@@ -14,6 +14,7 @@ from noria.execution.contract import Contract
 from noria.market.protocol import work_protocol
 from noria.node.config import NodeConfig
 from noria.node.services import market, native
+from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.work.runtimes import pinned
@@ -33,6 +34,7 @@ async def start_chain(world: World, miners: int, **options) -> Chain:
     """Start a chain that pins the Python runtime, and put the models beneath its miners."""
     market.WorkerPool = Sandboxes
     native.Machine = Jails
+    native.StorageKeeper = lambda *_: None  # No packages need tidying.
     native.Packages = lambda *_: SimpleNamespace(cache=None)
     native.find_gpus = lambda _: ()
     native.start_scripts = lambda *_: asyncio.sleep(0)
@@ -114,7 +116,7 @@ class Miner:
         return SimpleNamespace(
             progress=say,
             config=self._config(),
-            folder=SimpleNamespace(path=folder, jobs=folder / "jobs"),
+            folder=NodeFolder(folder),
             chain=chain.direct.access._chain,
             spec=chain.direct.spec,
             access=ChainView(chain, transport),
