@@ -81,10 +81,30 @@ def test_an_activation_works_with_conda_and_is_refused_without(lines: str) -> No
 
 
 @pytest.mark.parametrize(
-    "text", ["# conda activate a", "echo 'first run conda activate a'", "source .venv/bin/activate 2>&1"]
+    "text",
+    [
+        "# conda activate a",
+        "echo 'first run conda activate a'",
+        "source .venv/bin/activate 2>&1",
+        "source ~/conda-study/.venv/bin/activate",
+        "source scripts/conda.sh",
+    ],
 )
 def test_other_text_is_no_activation(text: str) -> None:
     assert checked("bash job.sh", {"job.sh": text}).scripts == {}
+
+
+def test_a_file_that_only_begins_like_bashrc_is_still_read() -> None:
+    assert adapted(b"conda activate a\n. ./.bashrc_lab\n").endswith(b"\n. ./.bashrc_lab\n")
+
+
+@pytest.mark.parametrize(
+    ("start", "piece", "count"),
+    [("(", "-a/sh ", 30), ("source ", "conda/", 30_000), ("echo ", "{a", 100_000), ("echo ", "${", 100_000)],
+)
+def test_a_long_line_does_not_make_the_check_hang(start: str, piece: str, count: int) -> None:
+    files = {"job.sh": f"conda activate a\n{start}{piece * count} z rows", "rows": ""}
+    assert list(checked("bash job.sh", files, has_conda=True).scripts) == ["job.sh"]
 
 
 @pytest.mark.parametrize("second", ["conda activate b", "conda activate base", "./other.sh"])
@@ -119,6 +139,8 @@ def test_a_computed_second_environment_ends_the_script() -> None:
         ("sha256sum a.sh", []),
         ("jq . rows", []),
         ("grep source rows", []),
+        ("""python3 -c 'settings.get("source", "rows")'""", []),
+        ("sh -c 'echo cat | bash -s rows'", []),
         ("sh -c 'for each in rows; do wc $each; done'", []),
     ],
 )

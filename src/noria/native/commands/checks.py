@@ -41,12 +41,14 @@ _PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")
 _FLAG: Final = re.compile(r"-[BOeluvx]+|-[eux]*o|pipefail|--login")
 """The usual options of Python and the shells that come before a script."""
 _IS_CODE: Final = re.compile(rf"(?<!\S){SHELL} (?:\S+ )*-\w*c\Z")
-_COMPUTED_FOLDER: Final = re.compile(r"""\$(?:\((?:[^()\n]|\([^()\n]*\))*\)|\{[^}\n]*\}|\w+)"?/""")
-_READER: Final = rf"""(?:{SHELL}|source)(?:["', \t]+(?:-\w+|pipefail))*["', \t]+"""
+_COMPUTED_FOLDER: Final = re.compile(r"""\$(?:\((?:[^()\n]|\([^()\n]*\))*\)|\{[^}\n]{0,200}\}|\w+)"?/""")
+_READER: Final = rf"""(?:{SHELL}(?:["', \t]+(?:-(?!s\b)\w+|pipefail))*["', \t]+|source[ \t]["' \t]*)"""
+"""A shell may also start from a list of words in Python. The words after ``-s`` are no scripts."""
 _LEAD: Final = (
     r"""(?:\A|[;&|({`!\[])["' \t]*(?:(?:then|do|else|if|while|until|for \w+ in|exec|env|nice|nohup|setsid"""
-    rf"""|srun|time|timeout|{SHELL}|-\S*|\w+=\S*|\d\w*)[ \t]["' \t]*)*"""
+    rf"""|srun|time|timeout|(?!-){SHELL}|-\S*|\w+=\S*|\d\w*)[ \t]["' \t]*)*"""
 )
+"""The start of a command, and the words that may come before its program."""
 _IS_READ: Final = re.compile(rf"""{_LEAD}(?:{_READER}|\.[ \t]+["']?)\Z""")
 """A shell reads the file that follows this text, whatever its name."""
 _IS_STARTED: Final = re.compile(rf"(?:{_LEAD}|(?<![\w.-]){_READER})\Z")

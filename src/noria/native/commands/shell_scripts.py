@@ -15,22 +15,23 @@ SHELL: Final = r"(?:[\w./-]*/)?(?:ba|da|z|k)?sh"
 _COMMENT: Final = re.compile(r"(?m)^[ \t]*#.*")
 _START: Final = r"""((?:(?m:^)|[;&|({]|\b(?:then|do|else|if)\b|(?:sh|pipefail)(?: -\w+)+ ["']?)[ \t]*)"""
 """What comes before a command. In other places, as after ``echo``, the same words are only text."""
-_PATH: Final = r"(?:\$\((?:[^()\n]|\([^()\n]*\))*\)|`[^`\n]*`|[^\s;&|()`])*?"
+_PATH: Final = r"(?:\$\((?:[^()\n]|\([^()\n]*\))*\)|`[^`\n]*`|[^\s;&|()`]){0,200}?"
+"""Without a limit on its length, the patterns would need quadratic time for a long line of data."""
 _SOURCE: Final = rf"{_START}(?:source|\.)[ \t]+"
 _PROGRAM: Final = re.compile(
-    rf"""{_START}(?:[\w./~${{}}-]*/)?(?:conda|mamba|micromamba)(?=[ \t]+(?:activate|deactivate|run)\b)"""
+    rf"""{_START}(?:[\w./~${{}}-]{{0,200}}/)?(?:conda|mamba|micromamba)(?=[ \t]+(?:(?:de)?activate|run)\b)"""
 )
 _OLD_FORM: Final = re.compile(
-    rf"""{_SOURCE}(?:{_PATH}(?:conda|mamba|forge){_PATH}/|{_PATH}/(?=activate"?[ \t]+["'A-Za-z$/~])|)"""
-    r"""((?:de)?activate)"?(?![^\s;&|)])"""
+    rf"""{_SOURCE}(?:{_PATH}(?:conda|mamba|forge){_PATH}/(?<!env/bin/)"""
+    rf"""|{_PATH}/(?=activate"?[ \t]+["'A-Za-z$/~])|)((?:de)?activate)"?(?![^\s;&|)])"""
 )
 """``source activate NAME``. The file of a virtual environment has the same name, but takes no argument."""
 _LOADS_CONDA: Final = re.compile(
-    rf"""{_SOURCE}{_PATH}(?<![\w-])(?:conda|mamba|micromamba)\.sh["']?(?![^\s;&|)])"""
-    rf"""|{_START}eval[ \t]+"?\$\([^\n]*?\bshell(?:\.\w+)?'? '?hook[^\n)]*\)"?"""
+    rf"""{_SOURCE}{_PATH}profile\.d/(?:conda|mamba|micromamba)\.sh["']?(?![^\s;&|)])"""
+    rf"""|{_START}eval[ \t]+"?\$\([^\n;]{{0,200}}?\bshell(?:\.\w+)?'? '?hook[^\n)]*\)"?"""
 )
 _MAY_LOAD_CONDA: Final = re.compile(
-    rf"""{_SOURCE}{_PATH}/\.bash(?:rc|_profile)["']?"""
+    rf"""{_SOURCE}{_PATH}/\.bash(?:rc|_profile)["']?(?![^\s;&|)])"""
     rf"|{_START}module[ \t]+(?:load|add)[ \t]+[\w./-]*(?i:conda|mamba|forge)[\w./-]*(?=[ \t]*(?:\Z|[\n;&|#]))"
 )
 _ACTIVATION: Final = re.compile(
