@@ -39,6 +39,13 @@ async def test_an_idle_helper_is_named_and_ended_but_only_after_a_long_sleep(wor
     assert (await world.script("read", "out")).data == b"late\n"
 
 
+async def test_killed_background_work_is_a_failure(world):
+    await world.order("sh -c 'until [ -e go ]; do sleep 0.05; done; kill -9 $$' &")
+    await world.eventually(world.log, lambda log: WAITS in log)
+    (world.folder / "kept/project/go").touch()
+    assert (await world.ended()).exit_code == 137
+
+
 async def test_cancelling_lets_background_work_clean_up(world):
     await world.order("""sh -c 'trap "echo saved > out; exit" TERM; sleep 1000 & wait' &""")
     await world.eventually(world.log, lambda log: WAITS in log)

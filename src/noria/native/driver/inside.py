@@ -33,9 +33,8 @@ SHUTDOWN_SECONDS: Final = 5.0
 SIGNALLED: Final = 128
 """Like a shell, the wrapper adds this to the signal that has ended the script."""
 NOT_FOUND: Final = 127
-STOPPED: Final = tuple(
-    SIGNALLED + getattr(signal, f"SIG{each}") for each in ("HUP", "INT", "KILL", "PIPE", "TERM")
-)
+KILLED: Final = SIGNALLED + signal.SIGKILL
+STOPPED: Final = tuple(SIGNALLED + getattr(signal, f"SIG{each}") for each in ("HUP", "INT", "PIPE", "TERM"))
 """A background process with one of these exit codes has not failed: scripts end their helpers so."""
 GRACE_SECONDS: Final = 1.0
 """A process that ends this soon after the script, like the tracker of `multiprocessing`, is not named."""
@@ -124,7 +123,10 @@ class ScriptProcesses:
 
     def await_background(self) -> None:
         """Wait while the processes that the script has left work, and say so in each period."""
-        if self.wait(time.monotonic() + GRACE_SECONDS):
+        have_ended = self.wait(time.monotonic() + GRACE_SECONDS)
+        # The script has killed these itself. A later kill, as for lack of memory, is a failure.
+        self.later_codes = [code for code in self.later_codes if code != KILLED]
+        if have_ended:
             return
         minutes = f"{background.IDLE_SECONDS / 60:.0f} minutes"
         while not _is_interrupted():
@@ -151,12 +153,12 @@ class ScriptProcesses:
         if self.code is None:
             say("the script has not ended, and is killed")
             self.script.kill()
-            self.code = SIGNALLED + signal.SIGKILL
+            self.code = KILLED
         # A shell lets its background processes ignore Ctrl-C.
         for process in background.processes():
             with suppress(ProcessLookupError):
                 os.kill(process.pid, signal.SIGTERM)
-        self.wait(until, bool)
+        self.wait(until, lambda: False)
 
 
 def supervise(command: Sequence[str]) -> int:
