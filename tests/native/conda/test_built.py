@@ -9,6 +9,7 @@ import pytest
 
 from noria import NativeExecutor
 from noria.native.conda import CondaLocks, lock_of, source_of
+from noria.native.conda.pip_section import PipSection
 from noria.primitives.errors import InvalidOption
 from tests.native.conda.channel import SUBDIR
 from tests.native.conda.projects import forge as forge
@@ -115,6 +116,18 @@ def test_a_release_without_a_wheel_is_built_if_it_has_its_hash(tmp_path):
     assert (built.name, built.version) == ("tool", "1.0")
     with pytest.raises(InvalidOption, match=r"(?s)in line 4.*[Hh]ash mismatch"):
         lock_of(with_pip(f"tool==1.0 --hash=sha256:{'0' * 64}"))
+    for names in "other,Tool", ":all:":
+        with pytest.raises(InvalidOption, match="no wheels"):
+            lock_of(with_pip(f"'--only-binary={names}'", "tool>=1"))
+
+
+def test_another_query_in_a_url_asks_for_a_new_lock_but_another_password_does_not():
+    def decisive(password: str, version: int) -> list[str]:
+        section = PipSection(Path())
+        section.read([(f"tool @ https://ann:{password}@a.test/tool.zip?ref={version}", "line 4")], Path())
+        return section.decisive
+
+    assert decisive("a", 1) == decisive("b", 1) != decisive("b", 2)
 
 
 def test_what_cannot_travel_is_refused_with_its_line(forge, tmp_path, capsys):

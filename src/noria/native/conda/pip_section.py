@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 from packaging.requirements import InvalidRequirement, Requirement
 
 from noria.jail.conda.locks import LOCK_LINES_MAX
-from noria.native.conda.channel_names import shown, without_secrets
+from noria.native.conda.channel_names import shown
 from noria.native.conda.recipes import CondaRecipe, RecipeError, read_text
 from noria.work.distributions import normalised
 
@@ -31,9 +31,7 @@ _INCLUDE: Final = re.compile(
     r"""(?:-([rc])\s*|--(r)equirement[\s=]+|--(c)onstraint[\s=]+)["']?(?:file:(?!//))?(.+?)["']?"""
 )
 _INDEX: Final = re.compile(r"(-[if]|--index-url|--extra-index-url|--find-links)[\s=]*(https?://\S+)")
-_IDLE: Final = re.compile(
-    r"--(prefer-binary|require-hashes|upgrade|no-cache-dir|(only-binary|trusted-host)[\s=]+\S+)"
-)
+_IDLE: Final = re.compile(r"--(prefer-binary|require-hashes|upgrade|no-cache-dir|trusted-host[\s=]+\S+)")
 """Options that change no choice here. Only pip's settings can switch off the check of a certificate."""
 _HASH: Final = re.compile(r"\s+--hash[\s=]+sha256:([0-9a-f]{64})\b")
 _SOURCE: Final = re.compile(
@@ -69,6 +67,8 @@ class PipSection:
     ----------
     indexes
         The option and the URL of each line that names an index.
+    only_binary
+        The packages whose source must not be built, or ``:all:``.
     hashes, places
         The SHA-256 hashes that a package's file may have, and the line that names the package.
     decisive
@@ -81,6 +81,7 @@ class PipSection:
     sources: list[PipSource] = field(default_factory=list)
     indexes: list[tuple[str, str]] = field(default_factory=list)
     allows_prereleases: bool = False
+    only_binary: set[str] = field(default_factory=set)
     hashes: dict[str, set[str]] = field(default_factory=dict)
     places: dict[str, str] = field(default_factory=dict)
     decisive: list[str] = field(default_factory=list)
@@ -142,11 +143,14 @@ class PipSection:
                 self.hashes.setdefault(name, set()).update(hashes)
             self.decisive.append(" ".join([*["-c"] * is_constraint, str(requirement), *hashes]))
             return
-        self.decisive.append(without_secrets(line))
+        # Only a hash of this is stored. A URL's query stays, because it may choose the version.
+        self.decisive.append(re.sub(r"(?<=//)[^/\s]*(?=@)", "...", line))
         # As in pip, a variable keeps a password out of the file.
         line = re.sub(r"\$\{([A-Z0-9_]+)\}", lambda found: os.environ.get(found[1], found[0]), line)
         if index := _INDEX.fullmatch(line):
             self.indexes.append((index[1], index[2]))
+        elif names := re.fullmatch(r"--only-binary[\s=]+(\S+)", line):
+            self.only_binary.update(map(normalised, names[1].split(",")))
         elif line == "--pre":
             self.allows_prereleases = True
         elif (found := _SOURCE.fullmatch(line)) and (requirement or re.search(r"^[-.~]|[/\\]", line)):

@@ -62,7 +62,7 @@ class NoWheels(RecipeError):
     """The index's wheels do not meet the requirements. uv takes one that refuses a token for empty."""
 
     lacking = ""
-    """A package that the index has only as source."""
+    """A package that the index has only as source, and that may be built."""
 
 
 class CondaDistribution(msgspec.Struct, frozen=True):
@@ -286,7 +286,8 @@ class WheelSolver:
             "satisfy: check the names, the versions and any token of the index, and list a compiled package "
             f"without a wheel among conda's packages.{lines}\n{words}"
         )
-        if lacking := re.search(r"Wheels are required for `([\w.-]+)`", log):
+        lacking = re.search(r"Wheels are required for `([\w.-]+)`", log)
+        if lacking and self.section.only_binary.isdisjoint([":all:", lacking[1]]):
             error.lacking = lacking[1]
         return error
 
