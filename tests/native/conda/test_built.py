@@ -1,5 +1,6 @@
 """The client builds what no index has as a wheel, and calls get it with their files."""
 
+import hashlib
 import os
 import subprocess
 import tarfile
@@ -109,13 +110,24 @@ def test_a_project_whose_requirements_change_is_solved_again(publish):
     assert "pip/base-3.0" in str(lock_of(file))
 
 
-def test_a_release_without_a_wheel_is_built_if_it_has_its_hash(tmp_path):
-    with tarfile.open(tmp_path / "index/tool-1.0.tar.gz", "w:gz") as archive:
-        archive.add(write_project(tmp_path / "tool", "tool", ""), "tool-1.0")
-    [built] = CondaLocks().environment(source_of(with_pip("tool"))).built
-    assert (built.name, built.version) == ("tool", "1.0")
+def test_a_release_without_a_wheel_is_built_if_it_has_its_hash(tmp_path, publish):
+    project = write_project(tmp_path / "tool", "tool", "")
+    with (project / "backend.py").open("a") as backend:
+        backend.write(f"open({str(ran := tmp_path / 'ran')!r}, 'w').close()\n")
+    with tarfile.open(source := tmp_path / "index/tool-1.0.tar.gz", "w:gz") as archive:
+        archive.add(project, "tool-1.0")
+    publish("base", "3.0", ["tool"])
     with pytest.raises(InvalidOption, match=r"(?s)in line 4.*[Hh]ash mismatch"):
         lock_of(with_pip(f"tool==1.0 --hash=sha256:{'0' * 64}"))
+    with pytest.raises(InvalidOption, match="none for tool"):
+        lock_of(with_pip(f"base==3.0 --hash=sha256:{'0' * 64}"))
+    publish("plain", "1.0")
+    with pytest.raises(InvalidOption, match=r"plain 1\.0 .* --require-hashes"):
+        lock_of(with_pip("--require-hashes", "plain"))
+    assert not ran.exists()
+    for line in "tool", f"tool==1.0 --hash=sha256:{hashlib.sha256(source.read_bytes()).hexdigest()}":
+        [built] = CondaLocks().environment(source_of(with_pip(line))).built
+        assert (built.name, built.version, ran.exists()) == ("tool", "1.0", True)
     for names in "other,Tool", ":all:":
         with pytest.raises(InvalidOption, match="no wheels"):
             lock_of(with_pip(f"'--only-binary={names}'", "tool>=1"))

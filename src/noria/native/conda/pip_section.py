@@ -31,7 +31,7 @@ _INCLUDE: Final = re.compile(
     r"""(?:-([rc])\s*|--(r)equirement[\s=]+|--(c)onstraint[\s=]+)["']?(?:file:(?!//))?(.+?)["']?"""
 )
 _INDEX: Final = re.compile(r"(-[if]|--index-url|--extra-index-url|--find-links)[\s=]*(https?://\S+)")
-_IDLE: Final = re.compile(r"--(prefer-binary|require-hashes|upgrade|no-cache-dir|trusted-host[\s=]+\S+)")
+_IDLE: Final = re.compile(r"--(prefer-binary|upgrade|no-cache-dir|trusted-host[\s=]+\S+)")
 """Options that change no choice here. Only pip's settings can switch off the check of a certificate."""
 _HASH: Final = re.compile(r"\s+--hash[\s=]+sha256:([0-9a-f]{64})\b")
 _SOURCE: Final = re.compile(
@@ -81,6 +81,7 @@ class PipSection:
     sources: list[PipSource] = field(default_factory=list)
     indexes: list[tuple[str, str]] = field(default_factory=list)
     allows_prereleases: bool = False
+    requires_hashes: bool = False
     only_binary: set[str] = field(default_factory=set)
     hashes: dict[str, set[str]] = field(default_factory=dict)
     places: dict[str, str] = field(default_factory=dict)
@@ -153,6 +154,8 @@ class PipSection:
             self.only_binary.update(map(normalised, names[1].split(",")))
         elif line == "--pre":
             self.allows_prereleases = True
+        elif line == "--require-hashes":
+            self.requires_hashes = True
         elif (found := _SOURCE.fullmatch(line)) and (requirement or re.search(r"^[-.~]|[/\\]", line)):
             wish = _parsed(f"source{found['extras'] or found['late'] or ''} {found['marker'] or ''}")
             if wish is None:

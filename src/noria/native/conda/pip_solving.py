@@ -126,13 +126,12 @@ class WheelSolver:
                     f"{self.clock.subject}: pip replaces conda's {replaced.name} {replaced.version} with "
                     f"{version}. To keep it, put {replaced.name}=={replaced.version} in the pip: section"
                 )
-            if name in own:
+            if name in self.built:
                 continue
             if package.get("wheels") or "sdist" not in package:
                 lines.append(self._line(package))
             else:
-                hashes = "".join(f" --hash=sha256:{each}" for each in self.section.hashes.get(name, ()))
-                self.build(PipSource(f"{name}=={version}{hashes}", Requirement(name), self._needs(package)))
+                self.build(PipSource(f"{name}=={version}", Requirement(name), self._needs(package)))
         if self.section.indexes:
             tell(f"{self.clock.subject}: the miners' owners must have its index in pip's extra-index-url")
         return lines
@@ -216,7 +215,11 @@ class WheelSolver:
                 return self._compile(requirements, installed, *options)
             except NoWheels as error:
                 lacking = f"--no-binary={error.lacking}"
-                if error.lacking and lacking not in options and len(options) < BUILDS_MAX:
+                is_hashed = self.section.hashes or self.section.requires_hashes
+                if error.lacking and is_hashed and error.lacking not in self.built:
+                    # The solver would run the source's code for its metadata, without checking a hash.
+                    installed = {**installed, error.lacking: self._build_hashed(error.lacking)}
+                elif error.lacking and lacking not in options and len(options) < BUILDS_MAX:
                     options.append(lacking)
                 elif is_export and not overrides.exists():
                     tell(f"{self.clock.subject}: taking its versions for pip even where they conflict")
@@ -224,6 +227,18 @@ class WheelSolver:
                     options.append(f"--overrides={overrides}")
                 else:
                     raise
+
+    def _build_hashed(self, name: str) -> CondaDistribution:
+        """Build a release without a wheel. uv compares its archive with the section's hashes first."""
+        named = (each for each in map(Requirement, self.section.requirements) if self._applies(each, ()))
+        pins = [f"{name}{each.specifier}" for each in named if normalised(each.name) == name]
+        if not (pins and (hashes := self.section.hashes.get(name))):
+            raise RecipeError(
+                f"has hashes for pip, but none for {name}, which must be built: add its version and hash"
+            )
+        line = " ".join([pins[0], *(f"--hash=sha256:{each}" for each in sorted(hashes))])
+        subject = f"needs {name} for pip in {self.section.places[name]}"
+        return self.build(PipSource(line, Requirement(name), subject))
 
     def _compile(
         self, requirements: Sequence[str], installed: Mapping[str, CondaDistribution], *options: str
@@ -312,6 +327,8 @@ class WheelSolver:
             )
         if hashes := self.section.hashes.get(package["name"]):
             candidates = [each for each in candidates if each[2][-64:] in hashes]
+        elif self.section.requires_hashes:
+            raise RecipeError(f"{self._needs(package)}, and has --require-hashes: add its version and hash")
         if not candidates:
             raise RecipeError(
                 f"{self._needs(package)}, but no wheel of it for the miners has one of that line's hashes: "
