@@ -57,6 +57,8 @@ class Installations:
         self._known: dict[Hashable, JobInstallation] = {}
         self._threads: list[threading.Thread] = []
         self._tasks = BackgroundTasks("installations")
+        self._loading = asyncio.Lock()
+        """These calls have reserved no memory, so only one payload is loaded at a time."""
 
     def is_ready(self, software: Hashable) -> bool:
         """Return whether a call may start with these packages, which then stay for a while."""
@@ -109,7 +111,8 @@ class Installations:
         builds = ""
         # The call itself reports an input that cannot be read.
         with suppress(BlobStoreError):
-            builds = builds_in(b"".join(piece[-TAIL_BYTES:] for piece in await load()))
+            async with self._loading:
+                builds = builds_in(b"".join(piece[-TAIL_BYTES:] for piece in await load()))
         arguments = installation, call, builds, asyncio.get_running_loop()
         thread = threading.Thread(target=self._hold, args=arguments, name="noria-packages", daemon=True)
         self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
