@@ -10,6 +10,7 @@ from noria import LocalExecutor, NativeExecutor
 from noria.jail.driver import terms
 from noria.jail.driver.store import DriverFolder
 from noria.jail.project.mounting import project_problem
+from noria.work.folders import CACHE_VARIABLE, cache_folder
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 
@@ -92,12 +93,14 @@ def test_calls_run_again_if_the_script_has_added_rows_between_theirs(folder):
 def test_a_command_resumes(folder, is_native):
     require_jail()
     words = ["--native", "--", "touch", "{}"] if is_native else ["--output", "all.jsonl", "touch.py"]
+    # With a new cache, the sandbox would compile its runtime for a minute.
+    variables = {"HOME": str(Path.home()), CACHE_VARIABLE: str(cache_folder())}
     for start in 1, 2:
         folder.set_aside(start - 1, 1 << 20)
         Path("lines").write_text("1\n2\n")
         Path("touch.py").write_text("def main(name):\n    open(str(name), 'w').close()")
         options = "--local", "--map", "lines", "--output-dir", "out"
-        done = noria("job", "run", *options, *words, environment={"HOME": str(Path.home())})
+        done = noria("job", "run", *options, *words, environment=variables)
     assert "2 done before" in done.stderr
     assert [Path("out", name).exists() for name in "12"] == [True, True]
 
