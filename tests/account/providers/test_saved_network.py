@@ -84,6 +84,7 @@ def test_the_order_is_named_then_saved_then_local(tmp_path: Path) -> None:
     (tmp_path / "node").mkdir()
     (tmp_path / "node" / "address.json").write_text('{"rpc": "http://127.0.0.1:4001"}')
     assert find_nodes("http://named:2") == ["http://named:2"]
+    assert find_nodes(str(tmp_path)) == ["http://127.0.0.1:4001"]
     assert find_nodes() == list(GROUP.nodes)
     forget_network()
     assert find_nodes() == ["http://127.0.0.1:4001", DEFAULT_URL]

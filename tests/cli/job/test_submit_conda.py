@@ -31,7 +31,7 @@ def test_scripts_and_their_calls_get_conda_programs(computer: Computers, tmp_pat
     require_jail()
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
-    for name, package in {"env": "hello", "unlocked": "hello", "broken": "broken"}.items():
+    for name, package in {"env": "hello", "unlocked": "hello", "broken": "broken", "new": "new"}.items():
         Path(f"{name}.yml").write_text(f"channels: [tiny]\ndependencies: [{package}]\n")
     Path("other.yml").write_text("channels: [other]\ndependencies: [hello]\n")
     Path(".gitignore").write_text("*.lock\n")
@@ -40,6 +40,8 @@ def test_scripts_and_their_calls_get_conda_programs(computer: Computers, tmp_pat
     with Channel(tmp_path / "channel") as channel:
         channel.add("hello", post_link="sleep 8")
         channel.add("broken", post_link="sleep 8; exit 1")
+        channel.add("new", depends=["__glibc >=2.999"])
+        monkeypatch.setenv("CONDA_OVERRIDE_GLIBC", "2.999")
         monkeypatch.setenv("NORIA_CONDA_CHANNELS", f"{channel.option},other={channel.url}")
         monkeypatch.setenv("CONDA_SUBDIR", SUBDIR)
         host = computer("host")
@@ -55,6 +57,10 @@ def test_scripts_and_their_calls_get_conda_programs(computer: Computers, tmp_pat
         assert not laptop.records()
         assert "the script has ended: " in submit("broken.yml", "broken")
         assert "back in your wallet" in laptop.run("collect", laptop.records()[0].job, "--wait").stdout
+        said = submit("new.yml", "new")
+        assert "needs __glibc >=2.999" in said
+        assert "has not read its result" not in said
+        laptop.run("collect", max(record.job for record in laptop.records()), "--wait")
 
         def finish() -> str:
             job = max(record.job for record in laptop.records())

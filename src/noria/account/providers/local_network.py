@@ -125,6 +125,8 @@ def _named(named: str) -> Candidate:
     nodes = _nodes(folder)
     if not nodes and os.path.isfile(folder / SPEC_FILE):  # noqa: PTH113 - never raises
         return Candidate((), folder=folder)
+    if not nodes and (url := _url_of_miner(folder)):
+        return Candidate((url,))
     if not nodes:
         raise NoNode(
             f"{named} is neither a URL like {DEFAULT_URL} nor a folder with a network: "
@@ -150,8 +152,11 @@ def miner_folder() -> Path | None:
 
 def miner_url() -> str | None:
     """Return the RPC URL that this user's miner records while it runs."""
-    if (folder := miner_folder()) is None:
-        return None
+    folder = miner_folder()
+    return None if folder is None else _url_of_miner(folder)
+
+
+def _url_of_miner(folder: Path) -> str | None:
     try:
         with (folder / "node" / "address.json").open("rb") as file:
             url = msgspec.json.decode(file.read(FILE_BYTES_MAX), type=_NodeAddressFile).rpc

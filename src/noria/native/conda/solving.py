@@ -60,7 +60,10 @@ class SolveTarget:
             if not re.fullmatch(
                 r"2\.[0-9]{1,3}" if name == "GLIBC" else r"[0-9]{1,3}(\.[0-9]{1,3}){0,2}", version
             ):
-                raise RecipeError(f"cannot be solved for {name} {version!r:.20}: correct {OVERRIDE}{name}")
+                usual = GLIBC if name == "GLIBC" else CUDA if name == "CUDA" else "8.6"
+                raise RecipeError(
+                    f"cannot be solved for {name} {version!r:.20}: give {OVERRIDE}{name} a value like {usual}"
+                )
             system.append((f"__{name.lower()}", version, "0"))
         return system
 

@@ -90,6 +90,7 @@ def _money_words(record: ScriptRecord, settled: Settled) -> str:
             cost = record.budget - record.returned
             amount = short_amount(cost) if cost >= DUST_WEI else f"less than {short_amount(DUST_WEI)}"
             words += f", and its calls and fees have taken {amount} of the purse"
+            words += " (`noria job show` adds the cost of the script's own core)"
     if settled.locked:
         words += (
             f"; {short_amount(settled.locked)} are still locked, and a later `noria job list` fetches them"
