@@ -28,6 +28,7 @@ from noria.node.explorer import reader as reading
 from noria.node.explorer.explorer import Machine, Refutations
 from noria.node.services.block_income import block_income, count_blocks
 from noria.node.services.market_access import NodeAccess
+from noria.node.storage.native_storage import NativeUsage, record_usage
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.view import NodeView
 from noria.primitives.addresses import checksum_address
@@ -284,8 +285,10 @@ def test_the_machine_is_read_with_and_without_sensors(tmp_path, monkeypatch):
     monkeypatch.setattr(psutil, "sensors_temperatures", dict)
     monkeypatch.setattr(psutil, "sensors_battery", Mock(side_effect=FileNotFoundError))
     assert {name for name, value in machine.report().items() if value is None} == {
-        "load", "growthBytesPerDay", "diskDays", "celsius", "battery",
+        "load", "growthBytesPerDay", "diskDays", "celsius", "battery", "nativeBytes", "nativeLimitBytes",
     }  # fmt: skip
+    folder.native.mkdir(parents=True)
+    record_usage(folder, NativeUsage(limit_bytes=900, package_bytes=300, file_bytes=20))
     (tmp_path / "blocks.sqlite").write_text(str(list(range(20_000))))
     monkeypatch.setattr(os, "getloadavg", lambda: (1.5, 1.0, 0.5))
     monkeypatch.setattr(
@@ -295,6 +298,7 @@ def test_the_machine_is_read_with_and_without_sensors(tmp_path, monkeypatch):
     now = 3_600
     found = machine.report()
     assert (found["load"], found["celsius"]) == (1.5, 61.5)
+    assert (found["nativeBytes"], found["nativeLimitBytes"]) == (320, 900)
     assert 0 < found["memoryFreeBytes"] <= found["memoryBytes"]
     assert found["battery"] == {"percent": 40, "charging": False}
     assert found["growthBytesPerDay"] is None
