@@ -64,7 +64,7 @@ WITHOUT_WALLET = {
     *("app run", "model import", "model install", "model key", "model offer", "model list", "model remove"),
     *("account new", "account list", "account import", "mine", "agent", "relay", "node", "doctor", "dev"),
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
-    *("miner resume-signing", "miner end-job"),
+    *("miner resume-signing", "miner end-job", "miner prune"),
     *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit", "miner ticket"),
     *("miner test-batch", "status"),
     *("miner oracle status", "miner oracle leave", "miner oracle join", "miner bond"),
