@@ -224,6 +224,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "OpenQuestions._open": at_most(0),  # Only native calls ask, and these peers order none.
     "Assignment.units": of(assignment, "WINDOW"),
     "Assignment._queue": of(assignment, "WINDOW"),
+    "Assignment.installing": at_most(0),  # Only native calls install, and these peers order none.
     "Assignment._held": of(assignment, "UNRELEASED_MAX"),
     "Assignment.logs": lambda owner, target: len(owner.units) + len(owner.results),
     "Assignment.results": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
