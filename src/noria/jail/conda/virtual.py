@@ -1,7 +1,7 @@
 """Compare an environment with the machine and the GPUs that are to run it.
 
 Conda describes a machine by *virtual packages*, such as ``__glibc``, on which real ones depend. Its solver
-sees the machine, but a lock is made elsewhere. What cannot be read or observed is no reason to refuse.
+sees the machine, but a lock is made elsewhere. An unknown fact never causes a refusal.
 """
 
 from __future__ import annotations

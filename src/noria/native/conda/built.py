@@ -108,7 +108,7 @@ def _take_roots(installed: Path, subject: str) -> list[Path]:
         lines += listing.read_text("utf-8").splitlines()
         listing.unlink()
     if not lines or not all(Path(line).is_absolute() for line in lines):
-        raise DirectRequirement(f"{subject}, whose source is no plain folder: name its repository instead")
+        raise DirectRequirement(f"{subject}, whose source is not a plain folder: name its repository instead")
     return [Path(line).resolve() for line in dict.fromkeys(lines)]
 
 

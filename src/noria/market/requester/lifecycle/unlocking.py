@@ -103,7 +103,7 @@ def locking_jobs(access: AccountAccess, account: Address) -> list[StoredJob]:
 
 @asynccontextmanager
 async def _turn(name: str, limit_seconds: float, gives_up: Callable[[], bool] = bool) -> AsyncIterator[None]:
-    """Exclude the others with this name in all processes. One that is stuck holds up none for ever."""
+    """Exclude the others with this name in all processes. The wait for a stuck one has a limit."""
     journal = journal_path()
     path = journal.with_name(f"{journal.name}.{name}.lock")
     with ExitStack() as stack:
