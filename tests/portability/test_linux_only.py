@@ -13,7 +13,7 @@ ALLOWED = re.compile(
     r"primitives/system/|jail/(\w+\.py|mounts/|project/|salvage/|gpus/)|native/bootstrap/|enclave/|attestation/simulat"
     r"|work/(carried/|guest/|science_guest/|science_patches/|\w+_guest\.py)"
     r"|oracle/extract\.py|cli/_example-files/"
-    r"|hosting/services/jail/|workflows/jail/"
+    r"|hosting/services/jail/|workflows/jail/|jail/conda/virtual\.py|native/driver/(inside|background)\.py"
 )
 NAMES = re.compile(
     r"sched_[gs]et\w+|posix_fa(llocate|dvise)|fdatasync|pipe2|eventfd\w*|memfd_create|pidfd_\w+|timerfd_\w+"

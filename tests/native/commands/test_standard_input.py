@@ -33,7 +33,7 @@ def test_a_loop_keeps_its_lines(tmp_path: Path, code: str, printed: str) -> None
 
 @pytest.mark.parametrize(("held", "is_refused"), [(set(), True), ({0}, False), ({5}, False), (None, False)])
 def test_a_pipe_that_never_ends_holds_nothing_up(monkeypatch, held, is_refused: bool) -> None:
-    monkeypatch.setattr(standard_input, "_held_by_caller", lambda _: held)
+    monkeypatch.setattr(standard_input, "input_held_by_caller", lambda _: held)
     monkeypatch.setattr(standard_input, "PIPE_SECONDS", 0.01)
     monkeypatch.setattr(standard_input, "CALLER_SECONDS", 0)
     reading, writing = os.pipe()

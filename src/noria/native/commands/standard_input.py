@@ -15,14 +15,12 @@ import sys
 import termios
 import time
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from noria.client.files.inputs.selection import secret_in
 from noria.jail.protocol.calls import INPUT_BYTES_MAX
 from noria.primitives.errors import BadArgument
-from noria.primitives.system import is_linux
-from noria.primitives.system.commands import output_of
+from noria.primitives.system.processes import input_held_by_caller
 
 PIPE_SECONDS: Final = 30.0
 """The time for a pipe to end. Nothing tells a slow writer from one that never ends."""
@@ -46,7 +44,7 @@ def read_input(*, is_needed: bool) -> bytes:
     is_socket = stat.S_ISSOCK(status.st_mode)
     if not (is_file or is_socket or stat.S_ISFIFO(status.st_mode)):
         return b""
-    held = set() if is_needed else _held_by_caller(status)
+    held = set() if is_needed else input_held_by_caller(status)
     if is_file:
         is_shared = os.lseek(descriptor, 0, os.SEEK_CUR) or 0 in (held or ())
         data = b"" if is_shared else os.pread(descriptor, INPUT_BYTES_MAX + 1, 0)
@@ -80,25 +78,3 @@ def _read_pipe(descriptor: int) -> bytes:
             break
         data += piece
     return bytes(data)
-
-
-def _held_by_caller(status: os.stat_result) -> set[int] | None:
-    """Return the descriptors with which the calling program holds the input too; None if that is unknown."""
-    import psutil
-
-    with suppress(psutil.Error, OSError):
-        caller = psutil.Process().parent()
-        # A program such as `timeout` or `uv run` only passes its arguments and its input on.
-        while caller and sys.argv[1:] and caller.cmdline()[1 - len(sys.argv) :] == sys.argv[1:]:
-            caller = caller.parent()
-        if caller and is_linux():
-            held = set()
-            for link in Path(f"/proc/{caller.pid}/fd").iterdir():
-                with suppress(FileNotFoundError):
-                    held |= {int(link.name)} if os.path.samestat(link.stat(), status) else set()
-            return held
-        if caller:
-            own, other = (output_of("lsof", f"-ap{pid}", "-d0", "-Fdi") for pid in (os.getpid(), caller.pid))
-            if own and other:
-                return {0} if own.split()[1:] == other.split()[1:] else set()
-    return None

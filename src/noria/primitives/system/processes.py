@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import os
 import re
+import sys
 import time
 from collections.abc import Collection
 from contextlib import suppress
@@ -172,3 +173,25 @@ def _stat_fields(pid: int) -> list[bytes]:
     except OSError:
         return []
     return fields if len(fields) > _START_TICKS else []
+
+
+def input_held_by_caller(status: os.stat_result) -> set[int] | None:
+    """Return the descriptors in which this process's caller also has its input; None if unknown."""
+    import psutil
+
+    with suppress(psutil.Error, OSError):
+        caller = psutil.Process().parent()
+        # A program such as `timeout` or `uv run` only passes its arguments and its input on.
+        while caller and sys.argv[1:] and caller.cmdline()[1 - len(sys.argv) :] == sys.argv[1:]:
+            caller = caller.parent()
+        if caller and not is_macos():
+            held = set()
+            for link in Path(f"/proc/{caller.pid}/fd").iterdir():
+                with suppress(FileNotFoundError):
+                    held |= {int(link.name)} if os.path.samestat(link.stat(), status) else set()
+            return held
+        if caller:
+            own, other = (output_of("lsof", f"-ap{pid}", "-d0", "-Fdi") for pid in (os.getpid(), caller.pid))
+            if own and other:
+                return {0} if own.split()[1:] == other.split()[1:] else set()
+    return None
