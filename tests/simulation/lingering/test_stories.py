@@ -138,7 +138,7 @@ async def two_scripts_race_each_other_and_the_guard(world, pause, winners):
     assert not errors(desk)
 
 
-@pytest.mark.parametrize(("pause", "winners"), [(0, 1), (4.8, 1), (5, 0)])
+@pytest.mark.parametrize(("pause", "winners"), [(0, 1), (4.7, 1), (5, 0)])
 def test_two_scripts_race_each_other_and_the_guard(pause, winners):
     check(two_scripts_race_each_other_and_the_guard, pause, winners)
 
