@@ -85,7 +85,7 @@ class CondaRecipe:
 
     @property
     def is_export(self) -> bool:
-        """Whether it lists a whole environment. All with Python or R have this pin, which nobody types."""
+        """Whether it pins ``ca-certificates``, as full exports do and handwritten files rarely do."""
         return any(re.match(r"(.*::)?ca-certificates=", spec) for spec in self.specs)
 
     @property
